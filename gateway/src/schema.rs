@@ -85,7 +85,7 @@ pub(crate) use registry::DevicePassword;
 pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use registry::{long_name_warning, mq_spelling_advice};
 pub(crate) use remedy::{Advice, Remedy};
-pub(crate) use rollout::WaveReport;
+pub(crate) use rollout::{RetryReport, WaveReport};
 pub(crate) use send::{SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, HistogramReport, SegmentReport};

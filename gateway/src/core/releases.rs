@@ -78,6 +78,8 @@ enum Work {
     Rollout(RolloutStep),
     /// A member lacks this current message.
     Supply(MemberName),
+    /// It is a version whose checksum is unknown.
+    Checksum,
 }
 
 /// Why a release must be tried again.
@@ -226,6 +228,7 @@ impl Releases {
         let departing = placement.departures.next_messages(&stores.area).filter(is_ready);
         let all = all
             .chain(departing.map(|it| (it.id, Work::Forward)))
+            .chain(stores.area.lacking_checksum().map(|id| (id, Work::Checksum)))
             .filter(|(id, _)| !self.delayed.contains_key(id));
         let mut bytes = 0;
         all.filter_map(|(id, work)| Some((stores.area.kept_message(id)?, work)))
@@ -241,7 +244,7 @@ impl Releases {
     fn may_perform(&self, kept: &KeptMessage, work: &Work, placement: &Placement, stores: &Stores) -> bool {
         let is_behind = |due_ms| placement.is_behind_another(kept.address, due_ms, kept.id, &stores.area);
         match work {
-            Work::Rollout(RolloutStep::Report) => true,
+            Work::Rollout(RolloutStep::Report) | Work::Checksum => true,
             // A device that is between two members is in neither's share.
             Work::Rollout(_) if placement.is_moving_slots() => false,
             Work::Rollout(RolloutStep::Release(release))
@@ -295,7 +298,7 @@ impl Releases {
         let mut stalled = BTreeSet::new();
         for (id, work, content) in due.read {
             let is_due = match work {
-                Work::Send => true,
+                Work::Send | Work::Checksum => true,
                 Work::Forward => is_next_to_forward(id, &stores.area),
                 Work::Rollout(step) => stores.area.rollout_step(turn.mqe_now(), id) == Some(step),
                 Work::Supply(member) => placement.next_supply(stores) == Some((member, id)),
@@ -372,13 +375,17 @@ impl Releases {
         unit: &mut Unit<'_>,
     ) -> Result<(), Obstacle> {
         let message = &content.message;
-        if let Some(body) = &content.shared_body {
+        if let Some(body) = content.shared_body.as_ref().filter(|_| work != Work::Checksum) {
             unit.turn.batch.share_body(body.clone());
         }
 
         let step = match work {
             Work::Supply(member) => {
                 placement.supply(member, kept, message, unit);
+                return Ok(());
+            }
+            Work::Checksum => {
+                unit.stores.area.add_checksum(kept.id, message, &mut unit.record);
                 return Ok(());
             }
             Work::Send => {

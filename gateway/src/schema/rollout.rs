@@ -72,6 +72,22 @@ pub(crate) struct WaveReport {
     pub(crate) is_requested: bool,
 }
 
+/// The devices that a retry of a rollout concerns.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct RetryReport {
+    /// The number of devices with a failed or missing result.
+    pub(crate) failed: u64,
+    /// Those of them that would get the message again. The others have left the group, or have a later version.
+    pub(crate) retried: u64,
+}
+
+impl RetryReport {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.failed += other.failed;
+        self.retried += other.retried;
+    }
+}
+
 impl ResultsReport {
     pub(super) fn of_one(result: ResultState, failure: Option<&str>) -> Self {
         let mut counts = ResultCounts::default();

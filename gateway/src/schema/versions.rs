@@ -129,7 +129,7 @@ fn describe(difference: Difference) -> (&'static str, &'static str) {
         Difference::Skipped => ("skipped", "an exit has left it out"),
         Difference::Moved => (
             "moved",
-            "it has come from a peer, where it may have got another; `deliveries resend` sends this one",
+            "it has come from a peer, and is not known to have this data; `deliveries resend` sends it",
         ),
         Difference::Withdrawn => (
             "withdrawn",

@@ -4,6 +4,7 @@ mod full_queues;
 mod letters;
 mod missed;
 mod options;
+mod peers;
 mod replaced;
 mod resuming;
 pub(crate) mod rollback;

@@ -25,6 +25,7 @@ pub use crate::released::peer::*;
 const VERSION: u8 = 1;
 const RECORD_FIELD: &str = "record";
 const VERSION_FIELD: &str = "record_version";
+const CHECKSUM_FIELD: &str = "record_checksum";
 const RESULT_FIELD: &str = "record_result";
 const CONTEXT: &str = "frame between gateways";
 /// The maximum size of a refusal reason, an encoded put history or an encoded access state.
@@ -90,6 +91,8 @@ pub struct MovedRecord {
     pub(crate) is_exempt: bool,
     /// The version of a retained message or rollout, with the index of the copy's wave.
     pub(crate) version: Option<(u64, Option<u8>)>,
+    /// The checksum of that version's data.
+    pub(crate) checksum: Option<u64>,
     /// The result that the device has reported before its confirmation.
     pub(crate) result: Option<DeviceResult>,
 }
@@ -281,6 +284,9 @@ impl MovedRecord {
             _ = fields
                 .set(VERSION_FIELD, Value::Bytes(version.to_be_bytes().into_iter().chain(wave).collect()));
         }
+        if let Some(checksum) = self.checksum {
+            _ = fields.set(CHECKSUM_FIELD, Value::Bytes(checksum.to_be_bytes().into_iter().collect()));
+        }
         if let Some(result) = self.result {
             _ = fields.set(RESULT_FIELD, Value::Bytes(result.to_string().into()));
         }
@@ -291,6 +297,7 @@ impl MovedRecord {
     fn from_envelope(envelope: &[u8]) -> Option<Self> {
         let mut found = None;
         let mut version = None;
+        let mut checksum = None;
         let mut result = None;
         let visit = Fields::visit(envelope, |name, value| {
             match (name, value) {
@@ -301,6 +308,9 @@ impl MovedRecord {
                     version = bytes
                         .split_first_chunk()
                         .map(|(number, wave)| (u64::from_be_bytes(*number), wave.first().copied()));
+                }
+                (CHECKSUM_FIELD, ValueRef::Bytes(bytes)) => {
+                    checksum = bytes.try_into().ok().map(u64::from_be_bytes)
                 }
                 (RESULT_FIELD, ValueRef::Bytes(bytes)) => result = DeviceResult::parse(bytes).ok(),
                 _ => {}
@@ -316,6 +326,7 @@ impl MovedRecord {
             is_retry: flags & 8 != 0,
             is_exempt: flags & 16 != 0,
             version,
+            checksum,
             result,
         })
     }

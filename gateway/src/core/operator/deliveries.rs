@@ -12,7 +12,7 @@ use crate::core::event_loop::Core;
 use crate::core::releases::rollouts::paused_rollouts;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
-use crate::schema::{DeliveryKind, DeliveryReport, TrackingReport, human};
+use crate::schema::{DeliveryKind, DeliveryReport, RetryReport, TrackingReport, human};
 
 impl Core {
     pub(crate) fn delivery(&self, msg_id: MsgId) -> Result<DeliveryView, TrackingError> {
@@ -90,17 +90,18 @@ impl Core {
             .into_iter()
             .chain(self.summaries.summary_problem())
             .chain(self.releases.release_problem(&self.stores))
-            .chain(paused_rollouts(&self.stores))
+            .chain(paused_rollouts(&self.stores, &self.placement))
     }
 
-    /// Applies an operator's request.
+    /// Applies an operator's request. `fleet` has the counts of all members for a retry at a hub, if they are known.
     pub(crate) fn request_rollout(
         &mut self,
         msg_id: MsgId,
         request: RolloutRequest,
+        fleet: Option<RetryReport>,
         turn: &mut Turn,
     ) -> OperationResult {
-        let done = self.describe_rollout_request(msg_id, request, "is")?;
+        let done = self.describe_rollout_request(msg_id, request, fleet, "is")?;
         let unit = Unit::begin(&mut self.stores, turn);
         let accepted = unit.stores.area.accept_rollout_request((msg_id, request), None, unit.id);
         unit.commit_or_back_out(accepted.is_ok(), &mut self.placement);
@@ -112,6 +113,7 @@ impl Core {
         &self,
         msg_id: MsgId,
         request: RolloutRequest,
+        fleet: Option<RetryReport>,
         verb: &str,
     ) -> OperationResult {
         self.stores.area.check_rollout_request((msg_id, request), None, None)?;
@@ -120,22 +122,47 @@ impl Core {
                 format!("the rollout of message {msg_id} {verb} paused; released copies are still delivered")
             }
             RolloutRequest::Resume => format!("the rollout of message {msg_id} {verb} resumed"),
-            _ => format!("message {msg_id} {verb} sent again to {}", self.describe_failed_devices(msg_id)?),
+            _ => self.describe_retry(msg_id, fleet, verb)?,
         }])
     }
 
-    /// Names the devices that a retry reaches, or fails if there are none. A hub does not have the latest counts.
-    fn describe_failed_devices(&self, msg_id: MsgId) -> Result<String, OperationError> {
-        let results =
-            self.stores.area.delivery(msg_id)?.results.ok_or(OperationError::NothingToRetry(msg_id))?;
-        let has_failures = results.missing > 0 || !results.failed.is_empty();
-        let devices = match self.stores.area.count_retried(msg_id) {
-            _ if !self.placement.has_whole_fleet() => "the devices".to_owned(),
-            0 if has_failures => return Err(OperationError::FailuresSuperseded(msg_id)),
-            0 => return Err(OperationError::NothingToRetry(msg_id)),
-            count => human::count(count, "device"),
+    /// Counts the devices of this store that a retry concerns.
+    pub(crate) fn predict_retry(&self, msg_id: MsgId) -> Result<RetryReport, TrackingError> {
+        let results = self.stores.area.delivery(msg_id)?.results.unwrap_or_default();
+        Ok(RetryReport {
+            failed: results.missing + results.failed.values().sum::<u64>(),
+            retried: self.stores.area.count_retried(msg_id),
+        })
+    }
+
+    /// Says how many devices a retry reaches, or fails if it would have no effect.
+    fn describe_retry(
+        &self,
+        msg_id: MsgId,
+        fleet: Option<RetryReport>,
+        verb: &str,
+    ) -> Result<String, OperationError> {
+        let view = self.stores.area.delivery(msg_id)?;
+        view.results.ok_or(OperationError::NothingToRetry(msg_id))?;
+        let is_hub = !self.placement.has_whole_fleet();
+        let counts = if is_hub { fleet } else { Some(self.predict_retry(msg_id)?) };
+        let devices = match counts {
+            None => "any devices".to_owned(),
+            Some(RetryReport { retried: retried @ 1.., .. }) => human::count(retried, "device"),
+            Some(RetryReport { failed: 1.., .. }) => return Err(OperationError::FailuresSuperseded(msg_id)),
+            // Version 0.1.14 accepts this at a hub, where it ends a pause for too few successes.
+            Some(_) if is_hub => {
+                return Ok(format!("no device has a failed or missing result for message {msg_id}"));
+            }
+            Some(_) if view.counts[CopyState::Moved] > 0 => {
+                return Err(OperationError::FailuresMoved(msg_id));
+            }
+            Some(_) => return Err(OperationError::NothingToRetry(msg_id)),
         };
-        Ok(format!("{devices} that reported a failure, or no result in time"))
+        let caveat = if counts.is_none() { "; not every member could count them" } else { "" };
+        Ok(format!(
+            "message {msg_id} {verb} sent again to {devices} that reported a failure, or no result in time{caveat}"
+        ))
     }
 }
 

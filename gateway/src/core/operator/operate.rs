@@ -73,6 +73,10 @@ pub(crate) enum OperationError {
     )]
     FailuresSuperseded(mq_wire::MsgId),
     #[error(
+        "no device here has a failed or missing result for message {0}, and one that has moved to a peer is not retried; use `deliveries resend` there, and to end a pause, `deliveries resume` here"
+    )]
+    FailuresMoved(mq_wire::MsgId),
+    #[error(
         "device {device} has yet to be forwarded message {msg_id}, whose rollout is paused: resume or cancel that first, or remove the device in mode purge"
     )]
     WithheldCopy { device: DeviceName, msg_id: mq_wire::MsgId },

@@ -35,6 +35,10 @@ impl Core {
         self.stores.area.has_versions() || self.stores.area.tracking_stats().open > 0
     }
 
+    pub(crate) fn has_older_reader(&self) -> bool {
+        self.stores.area.has_older_reader()
+    }
+
     pub(crate) fn is_missed_without_record(&self, msg_id: MsgId) -> bool {
         self.stores.area.is_missed_without_record(msg_id)
     }
@@ -45,11 +49,7 @@ impl Core {
 
     /// Returns the counts for this store, if a message can be rolled back.
     pub(crate) fn check_rollback(&self, msg_id: MsgId) -> Result<RollbackReport, TrackingError> {
-        if self.stores.area.has_older_reader() {
-            Err(TrackingError::OlderReader)
-        } else {
-            self.predict_rollback(msg_id)
-        }
+        if self.has_older_reader() { Err(TrackingError::OlderReader) } else { self.predict_rollback(msg_id) }
     }
 
     pub(crate) fn roll_back(&mut self, msg_id: MsgId, turn: &mut Turn) -> OperationResult {
@@ -81,42 +81,66 @@ impl Core {
             let messages = human::count(count as u64, "more message");
             format!("devices are stuck with or without {messages}; see `mqe-gateway deliveries behind`")
         });
-        stuck.into_iter().take(PROBLEMS_MAX).map(|stuck| self.describe_stuck(&stuck)).chain(others)
-    }
-
-    fn describe_stuck(&self, Stuck { msg_id, difference, count, examples, successor, .. }: &Stuck) -> String {
         let id_of = |name: &DeviceName| self.stores.distinct_id(name).unwrap_or_else(|| name.to_string());
-        let names = Vec::from_iter(examples.iter().map(id_of)).join(", ");
-        let others = if *count > examples.len() as u64 { " and others" } else { "" };
-        let devices = format!("{} ({names}{others})", human::count(*count, "device"));
-        let fact = match difference {
-            Difference::Stranded => {
-                format!(
-                    "message {msg_id} was rolled back, but has no earlier version for {devices}; send a new one"
-                )
-            }
-            Difference::Withdrawn => {
-                format!(
-                    "message {msg_id} has ended, but stays at {devices} where it has failed; roll it back, or send a new one"
-                )
-            }
-            Difference::Starved => {
-                format!(
-                    "message {msg_id} does not reach {devices}, because other messages keep going first; send it with a \
-                     higher priority, or check the subscriptions"
-                )
-            }
-            Difference::Uncovered => {
-                let remedy = successor.map_or_else(
-                    || "send a new one, or cancel it".to_owned(),
-                    |id| format!("run `mqe-gateway deliveries rollback {id}`, or send a new one"),
-                );
-                format!(
-                    "message {msg_id} has not reached {devices}, and no later version is on its way; {remedy}"
-                )
-            }
-            _ => format!("the current message {msg_id} has failed at, or will not reach, {devices}"),
+        let describe = move |stuck: Stuck| {
+            let ids = Vec::from_iter(stuck.examples.iter().map(id_of));
+            describe_stuck(&stuck, &ids)
         };
-        format!("{fact}; see `mqe-gateway deliveries behind`")
+        stuck.into_iter().take(PROBLEMS_MAX).map(describe).chain(others)
+    }
+}
+
+/// Describes a problem, given the ids of its examples.
+fn describe_stuck(Stuck { msg_id, difference, count, successor, .. }: &Stuck, ids: &[String]) -> String {
+    let names = ids.join(", ");
+    let others = if *count > ids.len() as u64 { " and others" } else { "" };
+    let devices = format!("{} ({names}{others})", human::count(*count, "device"));
+    let fact = match difference {
+        Difference::Stranded => {
+            format!(
+                "message {msg_id} was rolled back, but has no earlier version for {devices}; send a new one"
+            )
+        }
+        Difference::Withdrawn => {
+            format!(
+                "message {msg_id} has ended, but stays at {devices} where it has failed; roll it back, or send a new one"
+            )
+        }
+        Difference::Starved => {
+            format!(
+                "message {msg_id} does not reach {devices}, because other messages keep going first; send it with a \
+                     higher priority, or check the subscriptions"
+            )
+        }
+        Difference::Moved => {
+            format!(
+                "the current message {msg_id} may be missing at {devices} after a move from a peer; \
+                     `mqe-gateway deliveries resend DEVICE` sends it"
+            )
+        }
+        Difference::Uncovered => {
+            let remedy = successor.map_or_else(
+                || "send a new one, or cancel it".to_owned(),
+                |id| format!("run `mqe-gateway deliveries rollback {id}`, or send a new one"),
+            );
+            format!(
+                "message {msg_id} has not reached {devices}, and no later version is on its way; {remedy}"
+            )
+        }
+        _ => format!("the current message {msg_id} has failed at, or will not reach, {devices}"),
+    };
+    format!("{fact}; see `mqe-gateway deliveries behind`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn starved_devices_are_named_with_the_remedy() {
+        let stuck = Stuck::new(MsgId([0xAB; 24]), Difference::Starved, 4);
+        let text = describe_stuck(&stuck, &["SHOP1".to_owned(), "till-7".to_owned()]);
+        let fact = format!("message {} does not reach 4 devices (SHOP1, till-7 and others)", stuck.msg_id);
+        assert!(text.starts_with(&fact) && text.contains("send it with a higher priority"), "{text}");
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use mq_wire::{Feedback, Reason};
 use mqe::DeviceMessage;
-use mqe::area::KeptMessage;
+use mqe::area::{CopyState, KeptMessage};
 use serde_json::json;
 use store::Id;
 
@@ -14,7 +14,7 @@ use crate::core::placement::Placement;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
-use crate::schema::WaveReport;
+use crate::schema::{WaveReport, human};
 
 /// The feedback code of the report that a rollout is paused.
 const PAUSED: Feedback = Feedback(70_003);
@@ -90,17 +90,24 @@ pub(super) fn report_pause(
     placement.put_reply(PAUSED, body.to_string().into(), message, unit)
 }
 
-pub(in crate::core) fn paused_rollouts(stores: &Stores) -> impl Iterator<Item = String> {
+pub(in crate::core) fn paused_rollouts(
+    stores: &Stores,
+    placement: &Placement,
+) -> impl Iterator<Item = String> {
     stores.area.rollouts().filter_map(|(id, rollout)| {
-            let pause = rollout.pause()?;
-            let KeptMessage { msg_id, address, .. } = stores.area.kept_message(id)?;
-            let caveat = if stores.area.has_older_reader() {
-                "; its waiting copies are still delivered, because a node or member runs an older program"
-            } else {
-                ""
-            };
-            Some(format!(
-                "the rollout to {address} is paused: {pause}{caveat}; see `mqe-gateway deliveries show {msg_id}`, and then resume, retry or cancel it"
-            ))
-        })
+        let pause = rollout.pause()?;
+        let KeptMessage { msg_id, address, .. } = stores.area.kept_message(id)?;
+        let mut problem = format!("the rollout to {address} is paused: {pause}");
+        if stores.area.has_older_reader() {
+            problem += "; its waiting copies are still delivered, because a node or member runs an older program";
+        }
+        let moved = stores.area.delivery(msg_id).map_or(0, |view| view.counts[CopyState::Moved]);
+        if moved > 0 && placement.has_whole_fleet() {
+            let devices = human::count_with(moved, "device has", "devices have");
+            problem += &format!(
+                "; {devices} moved to a peer, which counts such results and delivers such copies unless you cancel the message there too"
+            );
+        }
+        Some(format!("{problem}; see `mqe-gateway deliveries show {msg_id}`, and then resume, retry or cancel it"))
+    })
 }

@@ -53,6 +53,11 @@ pub(in crate::core) struct LetterRefusal {
 }
 
 impl Stores {
+    #[cfg(test)]
+    pub(crate) fn area(&self) -> &Area {
+        &self.area
+    }
+
     /// Records for `status` how the dead-letter queue has responded to a letter.
     pub(super) fn record_dead_letter(&mut self, length: usize, outcome: Result<(), Reason>) {
         self.dead_letter_refusal = outcome.err().map(|reason| LetterRefusal {

@@ -27,7 +27,9 @@ use super::backend::Backend;
 use crate::admin::{BodyOptions, RelayedRequest};
 use crate::core::sharding::MemberName;
 use crate::erased::{Erased, boxed};
-use crate::schema::{BatchRequest, Grant, GroupReport, Operation, Problem, Role, RollbackReport, Scope};
+use crate::schema::{
+    BatchRequest, Grant, GroupReport, Operation, Problem, RetryReport, Role, RollbackReport, Scope,
+};
 use crate::sharding::{Client, Shard};
 
 /// The number of times that a query is made while slots change their owners.
@@ -50,6 +52,7 @@ enum Route<'a> {
     Delivery(&'a str),
     Copies,
     Rollback,
+    Retry,
     Behind,
     Parked,
     Trace,
@@ -75,6 +78,7 @@ impl<'a> Route<'a> {
             (false, ["deliveries", id]) => Self::Delivery(id),
             (false, ["deliveries", _, "devices"]) => Self::Copies,
             (false, ["deliveries", _, "rollback"]) => Self::Rollback,
+            (false, ["deliveries", _, "retry"]) => Self::Retry,
             (false, ["behind"]) => Self::Behind,
             (false, ["park"]) => Self::Parked,
             (false, ["trace", _]) => Self::Trace,
@@ -121,6 +125,7 @@ pub(super) async fn answer(
         Route::Delivery(id) => json!(members.delivery(&percent_decode_str(id).decode_utf8_lossy()).await?),
         Route::Copies => json!(members.copies(members.query()?).await?),
         Route::Rollback => json!(members.rollback().await?),
+        Route::Retry => json!(members.retry().await?),
         Route::Behind => json!(members.behind().await?),
         Route::Parked => json!(members.parked().await?),
         Route::Trace => json!(members.trace().await?),
@@ -158,6 +163,12 @@ pub(super) async fn group(shard: &Arc<Shard>, address: DeviceName) -> Result<Opt
 pub(super) async fn rollback(shard: &Arc<Shard>, msg_id: MsgId) -> Result<RollbackReport, Problem> {
     let request = RelayedRequest::get(format!("/deliveries/{msg_id}/rollback"));
     Members { shard: Arc::clone(shard), request }.rollback().await
+}
+
+/// Counts the devices that a retry concerns at all members.
+pub(super) async fn retry(shard: &Arc<Shard>, msg_id: MsgId) -> Result<RetryReport, Problem> {
+    let request = RelayedRequest::get(format!("/deliveries/{msg_id}/retry"));
+    Members { shard: Arc::clone(shard), request }.retry().await
 }
 
 /// Returns whether a device is in a scope at the member that has it.

@@ -92,7 +92,13 @@ pub(in crate::service) async fn apply_to(
         }
         _ if let Some((message_id, request)) = operation.rollout_request() => {
             let msg_id = deliveries::routed_msg_id(core, message_id).await?;
-            StateMutation::new(move |core, turn| core.request_rollout(msg_id, request, turn))
+            let fleet = match backend() {
+                Ok(backend) => {
+                    Box::pin(super::versions::count_retry_in_fleet(backend, msg_id, request)).await
+                }
+                Err(_) => None,
+            };
+            StateMutation::new(move |core, turn| core.request_rollout(msg_id, request, fleet, turn))
         }
         Operation::RedirectParked { device, to } => {
             return finished(Box::pin(redirect::parked(backend()?, (&device, &to), false)).await);
@@ -226,7 +232,8 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
             let (message_id, request) =
                 operation.rollout_request().ok_or_else(|| Problem::malformed("not a rollout's operation"))?;
             let msg_id = deliveries::routed_msg_id(&backend.core, message_id).await?;
-            Arc::new(move |core| core.describe_rollout_request(msg_id, request, "would be"))
+            let fleet = Box::pin(super::versions::count_retry_in_fleet(backend, msg_id, request)).await;
+            Arc::new(move |core| core.describe_rollout_request(msg_id, request, fleet, "would be"))
         }
         Operation::ResendCurrent { device, message_id } => {
             let only = message_id.as_deref().map(parse_msg_id).transpose().map_err(Problem::refused)?;

@@ -1,6 +1,8 @@
-//! The routes that show which version each device has, and the operation that rolls one back.
+//! The routes that show which version each device has and whom a rollback or retry concerns, and the rollback itself.
 
+use mq_wire::MsgId;
 use mqe::DeviceName;
+use mqe::area::RolloutRequest;
 
 use super::backend::Backend;
 use super::routes::Context;
@@ -8,7 +10,7 @@ use super::{deliveries, gather, messages, operations};
 use crate::admin::ApiBuilder;
 use crate::admin::params::{DeliveryPath, NoParams};
 use crate::core::StateMutation;
-use crate::schema::{BehindReport, Page, PageQuery, Problem, RollbackReport, parse_msg_id};
+use crate::schema::{BehindReport, Page, PageQuery, Problem, RetryReport, RollbackReport, parse_msg_id};
 
 const PAGE_ITEMS: usize = 1_000;
 
@@ -25,6 +27,23 @@ pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
         "Count the devices that a rollback of a version would concern",
         rollback,
     );
+    api.get(
+        "/deliveries/{message_id}/retry",
+        "delivery-retry",
+        "Count the devices that a retry of a rollout would reach",
+        retry,
+    );
+}
+
+/// Returns the counts of all members for a retry at a hub, unless one does not respond or is too old to count.
+pub(super) async fn count_retry_in_fleet(
+    backend: &Backend,
+    msg_id: MsgId,
+    request: RolloutRequest,
+) -> Option<RetryReport> {
+    let hub = backend.hub().ok().filter(|_| request == RolloutRequest::Retry)?;
+    let has_older_member = backend.core.query(|core| core.has_older_reader()).await.ok()?;
+    if has_older_member { None } else { gather::retry(hub, msg_id).await.ok() }
 }
 
 /// Rolls a version back, and returns the counts from before that.
@@ -79,4 +98,9 @@ async fn behind(context: Context, _: NoParams, query: PageQuery) -> Result<Page<
 async fn rollback(context: Context, path: DeliveryPath, _: NoParams) -> Result<RollbackReport, Problem> {
     let msg_id = parse_msg_id(&path.message_id).map_err(Problem::malformed)?;
     context.backend.core.query(move |core| core.predict_rollback(msg_id)).await?.map_err(Problem::not_found)
+}
+
+async fn retry(context: Context, path: DeliveryPath, _: NoParams) -> Result<RetryReport, Problem> {
+    let msg_id = parse_msg_id(&path.message_id).map_err(Problem::malformed)?;
+    context.backend.core.query(move |core| core.predict_retry(msg_id)).await?.map_err(Problem::not_found)
 }

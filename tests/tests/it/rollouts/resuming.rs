@@ -10,9 +10,13 @@ const KEY: &str = "--property mqe_replace=list";
 
 /// Starts a rollout to the pilots SHOP1 to SHOP4, which a failure at SHOP1 halts. SHOP5 is not a pilot. Returns its MsgId.
 fn halt(hub: &Service, owner: &Service, options: &str) -> String {
+    halt_from(hub, hub, owner, options)
+}
+
+fn halt_from(source: &Service, hub: &Service, owner: &Service, options: &str) -> String {
     add_shops(hub, 5);
     succeeds(hub, "groups add pilot SHOP3 SHOP4", "");
-    let id = put(hub, "PRICES%/pilot", "list", &format!("{ONE_WAVE} {RESULT} {options}"));
+    let id = put(source, "PRICES%/pilot", "list", &format!("{ONE_WAVE} {RESULT} {options}"));
     wait_for_report(hub, &id, "/copies", 4);
     http::receive(owner, "SHOP1");
     assert_eq!(report_result(owner, "SHOP1", &id, "failed"), 204);
@@ -44,6 +48,66 @@ fn shop_that_has_left_the_group_gets_the_copy_that_was_released_to_it() {
     }
 }
 
+/// Halts a rollout, and takes SHOP2 to SHOP4 out of its group.
+fn halt_and_remove_members(gateway: &Service) -> String {
+    let id = halt(gateway, gateway, RETAIN);
+    succeeds(gateway, "groups remove pilot SHOP2 SHOP3 SHOP4", "");
+    id
+}
+
+/// Checks that those three get the list once, each with another protocol.
+fn assert_former_members_get_the_list(gateway: &Service, id: &str) {
+    assert_eq!(wait_for_list(gateway, "SHOP2"), ["list"]);
+    assert_eq!(pull(gateway, "SHOP3", 1), ["list"]);
+    let mut client = Client::connect_and_subscribe(gateway, "SHOP4", QoS::AtLeastOnce);
+    let Packet::Publish(message) = client.receive() else { panic!("expected a message") };
+    assert_eq!(message.payload, "list");
+    client.send(Packet::PubAck(mqtt::PubAck::new(message.pkid, None)));
+    wait_for_report(gateway, id, "/counts/delivered", 4);
+    assert_eq!(report(gateway, id)["copies"], 4);
+}
+
+#[test]
+fn former_members_get_their_copies_after_a_restore() {
+    let mut gateway = start(&[LISTED]);
+    let id = halt_and_remove_members(&gateway);
+    succeeds(&gateway, "backup copy", "");
+    gateway.kill();
+    std::fs::remove_dir_all(gateway.data()).unwrap();
+    succeeds(&gateway, "restore copy", "");
+    gateway.restart();
+    succeeds(&gateway, &format!("deliveries resume {id}"), "");
+    assert_former_members_get_the_list(&gateway, &id);
+}
+
+#[suite::postgres]
+#[test]
+fn former_members_get_their_copies_after_a_takeover() {
+    let cluster = Cluster::start(0);
+    let node = |name| Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, name, LISTED);
+    let mut nodes = Nodes::start_all(["a", "b"].map(node));
+    let first = nodes.active();
+    let id = halt_and_remove_members(&nodes[first]);
+    nodes[first].destroy();
+    nodes[1 - first].wait_until(Role::Active);
+    succeeds(&nodes[1 - first], &format!("deliveries resume {id}"), "");
+    assert_former_members_get_the_list(&nodes[1 - first], &id);
+}
+
+#[test]
+fn former_members_get_their_copies_when_an_application_resumes_through_a_remote_source() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", LISTED).with_protocols();
+    gateway.restart();
+    let id = halt_from(&hq, &gateway, &gateway, RETAIN);
+    succeeds(&gateway, "groups remove pilot SHOP2 SHOP3 SHOP4", "");
+    gateway.kill();
+    put(&hq, "SYSTEM.MQE.RESUME", &id, "");
+    gateway.restart();
+    assert_former_members_get_the_list(&gateway, &id);
+}
+
 #[test]
 fn shops_get_their_copies_after_their_group_is_dissolved() {
     for options in ["", RETAIN] {
@@ -72,16 +136,18 @@ fn retry_reaches_a_failed_shop_after_a_resend_during_the_halt() {
 #[test]
 fn retry_that_would_reach_no_shop_is_refused() {
     for has_left in [false, true] {
-        let gateway = start(&[LISTED]);
-        let id = halt(&gateway, &gateway, RETAIN);
-        if has_left {
-            succeeds(&gateway, "groups remove pilot SHOP1", "");
-        } else {
-            replace_directly(&gateway, "SHOP1");
-        }
-        fails(&gateway, &format!("deliveries retry {id}"), "to end a pause, use `deliveries resume`");
-        succeeds(&gateway, &format!("deliveries resume {id}"), "");
-        assert_eq!(wait_for_list(&gateway, "SHOP2"), ["list"]);
+        with_and_without_member("", |hub, owner| {
+            let id = halt(hub, owner, RETAIN);
+            succeeds(hub, &format!("deliveries retry {id} --dry-run"), "sent again to 1 device that");
+            if has_left {
+                succeeds(hub, "groups remove pilot SHOP1", "");
+            } else {
+                replace_directly(hub, "SHOP1");
+            }
+            fails(hub, &format!("deliveries retry {id}"), "to end a pause, use `deliveries resume`");
+            succeeds(hub, &format!("deliveries resume {id}"), "");
+            assert_eq!(wait_for_list(owner, "SHOP2"), ["list"]);
+        });
     }
 }
 
@@ -102,7 +168,7 @@ fn shop_that_has_moved_to_a_peer_is_named_there_until_its_copy_follows() {
         id
     });
     peers.move_device(0, "SHOP2 --to GATE2").assert_success();
-    new.wait_until_problem(&format!("{current} has failed at, or will not reach, 1 device (SHOP2)"));
+    new.wait_until_problem(&format!("{current} may be missing at 1 device (SHOP2)"));
 
     fails(old, "devices remove SHOP2 --yes", "has yet to be forwarded message");
 

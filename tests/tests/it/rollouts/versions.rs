@@ -24,7 +24,7 @@ pub(crate) fn put_version(hub: &Service, to: &str, text: &str, options: &str, co
 }
 
 /// Puts a current version for all devices at either of two peers.
-pub(super) fn put_at_peer(gateway: &Service, text: &str, copies: u64) -> String {
+pub(crate) fn put_at_peer(gateway: &Service, text: &str, copies: u64) -> String {
     put_with_options_at_peer(gateway, "PRICES", text, RETAIN, copies)
 }
 
@@ -298,13 +298,13 @@ fn shop_that_comes_from_a_peer_is_listed_and_named_if_it_has_missed_a_version() 
     peers.move_device(0, "SHOP1 --to GATE2").assert_success();
     peers.move_device(1, "SHOP9 --to GATE1").assert_success();
     assert_eq!(behind(home), json!([["SHOP9", null, monday, "moved"]]));
-    assert_eq!(home.problems(), "");
+    home.wait_until_problem("may be missing at 1 device (SHOP9)");
 
     let tuesday = put_version(home, "/all", "tuesday", CURRENT, 2);
     assert_eq!(["SHOP2", "SHOP9"].map(|shop| received(home, shop)), [["tuesday"], ["tuesday"]]);
     peers.move_device(1, "SHOP1 --to GATE1").assert_success();
     assert_eq!(behind(home), json!([["SHOP1", monday, tuesday, "moved"]]));
-    home.wait_until_problem("will not reach, 1 device (SHOP1)");
+    home.wait_until_problem("may be missing at 1 device (SHOP1)");
     succeeds(home, "deliveries resend SHOP1", "again");
     assert_eq!(received(home, "SHOP1"), ["tuesday"]);
     assert_eq!(home.problems(), "");
@@ -325,7 +325,7 @@ fn shop_that_moves_to_a_peer_before_its_wave_is_named_there_and_one_that_is_up_t
         peers.move_device(0, &format!("{shop} --to GATE2")).assert_success();
     }
 
-    new.wait_until_problem("will not reach, 1 device (SHOP3)");
+    new.wait_until_problem("may be missing at 1 device (SHOP3)");
     succeeds(new, "devices show SHOP3", &format!("has {monday}, should have {tuesday}"));
 }
 

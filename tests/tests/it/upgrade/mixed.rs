@@ -2,6 +2,7 @@
 //! release 04cff139, which `.ci/soak` builds.
 
 use integration_tests::ha::{Node, Nodes, Role};
+use integration_tests::peers::Peers;
 use integration_tests::postgres::Cluster;
 use integration_tests::service::Service;
 use integration_tests::shards::{Layout, Shards};
@@ -10,7 +11,7 @@ use serde_json::json;
 
 use crate::groups::{fails, succeeds};
 use crate::rollouts::rollback::behind;
-use crate::rollouts::versions::{CURRENT, put_version, received};
+use crate::rollouts::versions::{CURRENT, put_at_peer, put_version, received};
 use crate::rollouts::{LISTED, TIMEOUT, add_shops, wait_for_report};
 use crate::{GATEWAY, run_tool};
 
@@ -82,6 +83,29 @@ fn list_that_expires_after_the_upgrade_is_not_missed() {
     wait::until("the expiry", TIMEOUT, || (gateway.metric("mqe_messages_current") == 0.0).then_some(()));
     assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(&gateway, shop).concat()), ["", ""]);
     assert_eq!((behind(&gateway), gateway.problems()), (json!([]), String::new()));
+}
+
+#[suite::released]
+#[test]
+fn peers_compare_their_lists_once_both_are_upgraded() {
+    let mut peers = Peers::start(String::leak(released()));
+    add_shops(&peers.gateways[0], 3);
+    succeeds(&peers.gateways[1], "devices add SHOP9", "");
+    put_at_peer(&peers.gateways[0], "list", 3);
+    put_at_peer(&peers.gateways[1], "list", 1);
+    for (index, shop) in ["SHOP1", "SHOP2"].into_iter().enumerate() {
+        let gateway = &mut peers.gateways[index];
+        gateway.stop().assert_success();
+        gateway.set_program(GATEWAY);
+        gateway.restart();
+        assert_eq!(received(&peers.gateways[0], shop), ["list"]);
+        peers.move_device(0, &format!("{shop} --to GATE2")).assert_success();
+    }
+
+    let new = &peers.gateways[1];
+    let has_list = |shop| behind(new).as_array().unwrap().iter().all(|it| it[0] != shop);
+    wait::until("the comparison", TIMEOUT, || has_list("SHOP2").then_some(()));
+    assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(new, shop).concat()), ["", ""]);
 }
 
 #[suite::released]

@@ -125,6 +125,10 @@ impl Moves {
         Some(MoveView { role: state.role, peer: state.peer, trouble: state.progress.stall_reason.clone() })
     }
 
+    pub(crate) fn has_unacked_batch(&self, number: DeviceNumber) -> bool {
+        self.states.get(&number).is_some_and(|state| state.progress.has_unacked_batch)
+    }
+
     /// Fails if a device has moved or is held by a move.
     pub(crate) fn check_served(&self, device: &Recipient) -> Result<(), OnboardError> {
         match self.states.get(&device.number).filter(|state| state.role.is_locked_by_move()) {

@@ -23,6 +23,7 @@ fn every_rule_is_needed() {
         (Rule::AliasEndsAtResume, 2, Violation::DeliveredTwice),
         (Rule::InDoubtDoesNotExpire, 1, Violation::ExpiredAndDelivered),
         (Rule::OnlyHomeGatewayExpires, 1, Violation::ExpiredAndDelivered),
+        (Rule::WithdrawalWaitsForQuery, 1, Violation::ExpiredAndDelivered),
         (Rule::SenderKeepsUntilAnswered, 1, Violation::Lost),
         (Rule::QueryResolvesLastBatch, 1, Violation::DeliveredTwice),
         (Rule::EndWaitsForMessages, 1, Violation::DeliveredTwice),
@@ -50,6 +51,8 @@ enum Rule {
     AliasEndsAtResume,
     InDoubtDoesNotExpire,
     OnlyHomeGatewayExpires,
+    /// A halt withdraws a copy on its way to the peer only when the peer has answered for every batch.
+    WithdrawalWaitsForQuery,
     SenderKeepsUntilAnswered,
     QueryResolvesLastBatch,
     EndWaitsForMessages,
@@ -97,6 +100,7 @@ struct World {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Outcome {
     deliveries: u8,
+    /// Whether it has expired or was withdrawn.
     is_expired: bool,
 }
 
@@ -178,7 +182,7 @@ impl Model {
     }
 
     fn local_steps(self, at: usize, world: &World, step: &mut StepVisitor) {
-        let Gateway { role, move_number, ref queue, .. } = world.gateways[at];
+        let Gateway { role, move_number, link, ref queue, .. } = world.gateways[at];
         step("put", world.outcomes.len() < self.messages, &|w| {
             let uid = Uid { message: w.outcomes.len(), hops: 0 };
             w.gateways[at].queue.push(Entry { uid, is_in_doubt: false, alias: None });
@@ -187,10 +191,16 @@ impl Model {
         for (index, entry) in queue.iter().enumerate() {
             let is_kept = (role != Role::Home && self.has(Rule::OnlyHomeGatewayExpires))
                 || (entry.is_in_doubt && self.has(Rule::InDoubtDoesNotExpire));
-            step("expire", !is_kept, &|w| {
-                w.gateways[at].queue.remove(index);
-                w.outcomes[entry.uid.message].is_expired = true;
-            });
+            let is_settled = link.has_queried_peer && link.request.is_none() && link.response.is_none();
+            let can_withdraw = matches!(role, Role::Frozen | Role::Away)
+                && !entry.is_in_doubt
+                && (is_settled || !self.has(Rule::WithdrawalWaitsForQuery));
+            for (name, is_enabled) in [("expire", !is_kept), ("withdraw", can_withdraw)] {
+                step(name, is_enabled, &|w| {
+                    w.gateways[at].queue.remove(index);
+                    w.outcomes[entry.uid.message].is_expired = true;
+                });
+            }
         }
         step("move", role == Role::Home && world.moves < self.moves, &|w| {
             w.gateways[at].enter_role(Role::Frozen, move_number + 1);
@@ -454,7 +464,8 @@ fn explore(model: Model, violations: &[Violation], edges: &mut Vec<Vec<Edge>>) -
 /// Paths that need an operator, a fault or an expiry do not count.
 fn first_stuck_state(mut open: Vec<usize>, edges: &[Vec<Edge>]) -> Option<usize> {
     let is_progress = |name: &str| {
-        !name.ends_with("lost") && !["put", "expire", "move", "abandon", "restart"].contains(&name)
+        !name.ends_with("lost")
+            && !["put", "expire", "withdraw", "move", "abandon", "restart"].contains(&name)
     };
     let mut can_finish = vec![false; edges.len()];
     while let Some(state) = open.pop() {

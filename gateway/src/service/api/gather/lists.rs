@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Members, with_query};
 use crate::schema::{
     BehindReport, CopyQuery, CopyReport, DeliveryQuery, DeliveryReport, DeviceOrder, DevicePage, DeviceQuery,
-    DeviceReport, GroupMember, GroupReport, Page, PageQuery, ParkedReport, Problem, RollbackReport,
-    SelectedDevice, parse_msg_id,
+    DeviceReport, GroupMember, GroupReport, Page, PageQuery, ParkedReport, Problem, RetryReport,
+    RollbackReport, SelectedDevice, parse_msg_id,
 };
 
 const PAGE_ITEMS: usize = 1_000;
@@ -79,6 +79,11 @@ impl Members {
     pub(super) async fn rollback(&self) -> Result<RollbackReport, Problem> {
         let reports = self.get_all(&self.request.target).await?;
         Ok(merge_by(reports, |_| (), RollbackReport::add).pop().unwrap_or_default())
+    }
+
+    pub(super) async fn retry(&self) -> Result<RetryReport, Problem> {
+        let reports = self.get_all(&self.request.target).await?;
+        Ok(merge_by(reports, |_| (), RetryReport::add).pop().unwrap_or_default())
     }
 
     /// A page ends where that of the first member does, so that it has all entries of its last device.

@@ -167,7 +167,7 @@ impl<'a> Model<'a> {
                 | Event::ResultSent { is_applied: true, .. } => {
                     _ = stop.take_if(|(is_cancelled, _)| !*is_cancelled);
                 }
-                Event::Read { device } if holders.insert(*device) && !self.scenario.may_roam(*device) => {
+                Event::Read { device } if holders.insert(*device) => {
                     let is_allowed = stop.is_none_or(|(_, too_late)| too_late.contains(device))
                         || self.guarantee(*device) == Guarantee::AtMostOnce;
                     self.require(version, is_allowed, format!("device {device} got it after it was stopped"));

@@ -15,7 +15,7 @@ use crate::tests::simulation::context::{pick, random_below};
 use crate::tests::simulation::feature::Feature::{OperatorActions, Rollbacks, Sharding};
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::run::Status;
-use crate::tests::simulation::scenario::{TILLS, device_name};
+use crate::tests::simulation::scenario::{ROAMING_DEVICE, TILLS, device_name};
 use crate::tests::simulation::workload::Message;
 
 const GROUP: &str = "tills";
@@ -129,6 +129,10 @@ impl Operator<'_> {
             }
             let stop = || self.admin.core.query(move |core| stop_of(core, msg_id));
             let Ok(Some(is_cancelled)) = stop().await else { continue };
+            let roaming = device_name(ROAMING_DEVICE);
+            let name = roaming.parse().unwrap();
+            let in_transit = self.admin.core.query(move |core| core.stores.area().has_unacked_batch(&name));
+            let Ok(is_in_transit) = in_transit.await else { continue };
             let Some(copies) = self.list_copies(msg_id).await else { continue };
             if stop().await.ok().flatten() != Some(is_cancelled) {
                 continue;
@@ -136,7 +140,7 @@ impl Operator<'_> {
 
             let may_be_held = run.scenario.has(Sharding) || run.scenario.has(OperatorActions);
             let is_too_late = |copy: &&CopyReport| match copy.state.as_str() {
-                "waiting" => may_be_held,
+                "waiting" => may_be_held || is_in_transit && copy.name.as_ref() == Some(&roaming),
                 state => ["in_doubt", "delivered", "moved", "dead_lettered"].contains(&state),
             };
             let names =

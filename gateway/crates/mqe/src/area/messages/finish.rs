@@ -51,7 +51,7 @@ impl Messages {
             self.history.record(number, id, event);
         }
         if let Some(state) = outcome.copy_state() {
-            self.on_copy_ending(number, &entry, outcome);
+            self.on_copy_ending(owner, &entry, outcome);
             self.tracking.on_finished(number, id, state, is_offloaded, self.now.wall_ms);
         }
         if matches!(outcome, Outcome::Delivered | Outcome::SentUnconfirmed) {

@@ -10,7 +10,7 @@ use super::Moves;
 use super::error::FreezeError;
 use crate::area::common::DeviceNumber;
 use crate::area::groups::Groups;
-use crate::area::messages::{Mailbox, Messages};
+use crate::area::messages::{Mailbox, Messages, Transaction};
 use crate::area::registry::{Access, Recipient, Registry, Role};
 use crate::peer::{DeliveryState, Request, Response};
 use crate::{Now, StoreIdentity, Uid};
@@ -36,6 +36,10 @@ pub(crate) struct BatchBudget {
 
 impl BatchBudget {
     pub(crate) const FULL: Self = Self { messages: MESSAGES_MAX, bytes: BYTES_MAX };
+
+    pub(crate) fn spend_bytes(&mut self, bytes: usize) {
+        self.bytes = self.bytes.saturating_sub(bytes);
+    }
 
     pub(crate) fn is_spent(&self) -> bool {
         self.messages == 0 || self.bytes == 0
@@ -93,6 +97,7 @@ impl Moves {
         device: &Recipient,
         (registry, messages, groups): (&Registry, &mut Messages, &mut Groups),
         budget: &mut BatchBudget,
+        tx: &mut Transaction,
     ) -> Option<Request<(Id, Location)>> {
         let number = device.number;
         self.schedule(number, None);
@@ -156,6 +161,12 @@ impl Moves {
             }
             return (state.role != Role::Away).then_some(Request::End(state.id, None));
         }
+        // The peer has answered for every earlier batch, so it has none of these.
+        entries.retain(|entry| !messages.withhold_from_peer(device, entry.id, tx));
+        if entries.is_empty() {
+            self.schedule(number, Some(now.instant));
+            return None;
+        }
         let mailbox = messages.mailbox(number);
         let mut batch = Vec::new();
         for entry in entries {
@@ -168,7 +179,7 @@ impl Moves {
                 (entry.id, entry.location),
             ));
             budget.messages -= 1;
-            budget.bytes = budget.bytes.saturating_sub(entry.length() as usize);
+            budget.spend_bytes(entry.length() as usize);
             if budget.bytes == 0 {
                 break;
             }

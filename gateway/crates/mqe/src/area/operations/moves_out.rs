@@ -129,6 +129,12 @@ impl Area {
         self.registry.find(device).is_some_and(Recipient::is_held)
     }
 
+    /// Returns whether the peer may already have some of the messages that wait here for a device.
+    #[doc(hidden)]
+    pub fn has_unacked_batch(&self, device: &DeviceName) -> bool {
+        self.registry.device_number(device).is_some_and(|number| self.moves.has_unacked_batch(number))
+    }
+
     /// Returns when the next request to a peer is due.
     pub fn peer_due(&self, peer: QMgrName) -> Option<Instant> {
         self.moves.next_due(peer)
@@ -155,11 +161,16 @@ impl Area {
                 continue;
             }
             let parts = (&self.registry, &mut self.messages, &mut self.groups);
-            let mut request = self.moves.next_request(now, &self.registry[number], parts, &mut budget);
+            let mut tx = Transaction::default();
+            let mut request =
+                self.moves.next_request(now, &self.registry[number], parts, &mut budget, &mut tx);
+            self.messages.commit(tx, batch);
             if let Some(Request::End(_, handover)) = &mut request
                 && self.registry[number].role() == Role::Frozen
             {
-                *handover = Some(Box::new(self.build_handover(number, batch)));
+                let built = self.build_handover(number, batch);
+                budget.spend_bytes(built.encoded_session.len());
+                *handover = Some(Box::new(built));
             }
             requests.extend(request.map(|request| (name, request)));
             if budget.is_spent() {

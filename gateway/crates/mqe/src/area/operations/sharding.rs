@@ -212,6 +212,7 @@ impl Area {
             is_early: false,
             awaits_summary,
             version: None,
+            checksum: None,
             result: None,
         };
         let record = awaits_summary.then_some(&record);

@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 use mq_wire::MsgId;
-use store::{Batch, UnitId};
+use store::{Batch, Commit, Id, UnitId};
 
-use crate::DeviceName;
 use crate::area::Area;
 use crate::area::common::{TrackingError, Version};
 use crate::area::messages::{
     CopyRef, CopyState, CopyView, RepeatsElsewhere, RollbackCounts, StuckSearch, Transaction, VersionStanding,
 };
 use crate::area::registry::Recipient;
+use crate::{DeviceMessage, DeviceName};
 
 /// The number of pairs of a device and a key that one page examines.
 const PAGE_PAIRS_MAX: usize = 10_000;
@@ -87,6 +87,20 @@ impl Area {
         let moved =
             self.registry.find(device).filter(|it| !it.belongs_here() && !self.messages.is_sharded())?;
         self.messages.tracking().withheld_rollout(moved.number)
+    }
+
+    /// Iterates over the kept versions that version 0.1.14 has stored, and that await [`Self::add_checksum`].
+    #[doc(hidden)]
+    pub fn lacking_checksum(&self) -> impl Iterator<Item = Id> {
+        self.messages.tracking().lacking_checksum()
+    }
+
+    /// Records in `commit` the checksum of such a message, by which a peer recognizes it.
+    #[doc(hidden)]
+    pub fn add_checksum(&mut self, id: Id, message: &DeviceMessage, commit: &mut Commit) {
+        let tx = Transaction::continuing(commit);
+        self.messages.add_checksum(id, message);
+        *commit = self.messages.save(tx, None);
     }
 
     /// Returns the number of devices that a retry of a rollout reaches.

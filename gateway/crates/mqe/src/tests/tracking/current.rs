@@ -8,9 +8,19 @@ use crate::tests::groups::change;
 /// Accepts the release of message 2.
 pub(super) fn accept(pair: &mut Pair, group: DeviceName, scope: SlotSet, release: &Release) {
     let prices = with_property(2, "mqe_replace", Value::Unicode("prices".to_owned()));
+    accept_message(pair, group, scope, release, &prices);
+}
+
+pub(super) fn accept_message(
+    pair: &mut Pair,
+    group: DeviceName,
+    scope: SlotSet,
+    release: &Release,
+    message: &DeviceMessage,
+) {
     pair.turn(|area, now, batch, out| {
         let unit = batch.new_unit();
-        area.accept_release(now, (group, scope), (&prices, release), unit, batch).unwrap();
+        area.accept_release(now, (group, scope), (message, release), unit, batch).unwrap();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         area.seal_unit(now, unit, &mut commit);
         batch.commit(commit);

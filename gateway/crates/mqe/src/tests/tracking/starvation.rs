@@ -50,6 +50,26 @@ fn device_is_named_while_urgent_messages_keep_passing_its_version() {
 }
 
 #[test]
+fn device_stays_named_when_a_new_version_replaces_the_starved_one_unless_that_is_urgent() {
+    for (priority, is_named) in [(0, true), (9, false)] {
+        let mut pair = busy_device(Policy::default());
+        for minute in 0..17 {
+            pair.send(device_name(0), &[message(102 + minute, 5)]);
+            take_one(&mut pair);
+        }
+        pair.run_for(10);
+        pair.turn(|area, now, _, _| area.set_wall_clock(now.wall_ms));
+        let mut prices = with_property(3, "mqe_replace", Value::Unicode("prices".to_owned()));
+        prices.descriptor.priority = priority;
+        let release = Release::retained(pair.turn(|area, _, batch, _| area.new_version(batch)));
+        current::accept_message(&mut pair, all(), SlotSet::ALL, &release, &prices);
+
+        let expected = is_named.then(|| (msg_id(3), Difference::Starved, vec![device_name(0)]));
+        assert_eq!(problems(&pair), Vec::from_iter(expected), "priority {priority}");
+    }
+}
+
+#[test]
 fn device_is_not_named_while_it_is_absent_or_takes_its_backlog_in_order() {
     let mut absent = busy_device(Policy::default());
     take_one(&mut absent);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::Checksum;
 use super::claims::Claims;
 use super::exempt::ExemptPositions;
 use super::held_copies::CopyOf;
@@ -41,9 +42,9 @@ pub(super) struct Extras {
     /// Whether it is a new put that a later one from another source, or with another priority, has overtaken.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_overtaken: bool,
-    /// Whether a device has confirmed it at a peer which had a later version for the same group.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) was_behind: bool,
+    /// For a version with a key, also one of a peer: the checksum by which the two gateways compare their versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) checksum: Option<Checksum>,
     /// Whether it is a release of a message with `mqe_retain`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_retained: bool,

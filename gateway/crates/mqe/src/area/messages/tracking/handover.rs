@@ -1,8 +1,6 @@
 //! The delivery state that moves with a device: the copies for which it may still report a result, and between the members of a
 //! sharded gateway, the versions that it has had.
 
-use std::collections::BTreeSet;
-
 use bytes::{Buf, BufMut, Bytes};
 use store::{Batch, Id, NewMessage};
 
@@ -23,7 +21,7 @@ use crate::area::registry::{Recipient, Registry};
 const AWAITED_MAX: usize = 1_000;
 /// The maximum number of other results that move, so that the device can correct or repeat them.
 const SETTLED_MAX: usize = 16;
-/// The maximum number of keys whose last confirmed message moves, so that no older one follows it.
+/// The maximum number of keys without a version whose last confirmed message moves, so that no older one follows it.
 const CONFIRMED_MAX: usize = 100;
 /// The bits that follow those of a mark. Version 0.1.14 ignores them, and sets none.
 const RECEIPT_SHIFT: u32 = 2;
@@ -87,50 +85,34 @@ impl Tracking {
     pub(super) fn moving_record(&self, at: CopyRef, record: &Record, is_counted: bool) -> NewRecord {
         let is_in_fleet = is_counted && self.is_sharded;
         let reply = self.part_reply(at, record).filter(|_| is_counted);
-        let mut moved =
-            Record { origin: Origin::Imported, is_copying: false, extras: None, ..record.clone() };
-        let extras = moved.extras.get_or_insert_default();
-        extras.result_s = record.result_s();
-        extras.failures.extend(self.failure_text(at).map(Into::into));
-        extras.is_summarized = self.is_sharded && reply.is_none();
-        extras.version = record.version().filter(|_| is_in_fleet);
-        extras.wave = record.wave().filter(|_| is_in_fleet);
-        extras.continues_retry = record.is_retry() && is_in_fleet;
-        NewRecord::new(moved, reply.cloned().unwrap_or_default())
-    }
-
-    /// Returns a device's last confirmed copies, oldest first, so that no older message follows them. Another member knows
-    /// retained messages and rollouts from their receipts.
-    fn last_confirmed(&self, number: DeviceNumber) -> Vec<CopyRef> {
-        let records = &self.records;
-        let is_needed = |(_, at): &&(Slot, CopyRef)| {
-            records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Delivered)
-                && records.get(at.record).is_some_and(|record| record.version().is_none() || !self.is_sharded)
+        let extras = Extras {
+            result_s: record.result_s(),
+            failures: self.failure_text(at).into_iter().map(Into::into).collect(),
+            is_summarized: self.is_sharded && reply.is_none(),
+            version: record.version().filter(|_| is_in_fleet),
+            wave: record.wave().filter(|_| is_in_fleet),
+            continues_retry: record.is_retry() && is_in_fleet,
+            ..Extras::default()
         };
-        let own = records.replaceable.range(Slot::all_of(number));
-        let mut copies = Vec::from_iter(own.filter(is_needed).map(|(_, at)| *at));
-        // A withheld copy has taken the confirmed one's place in the index. Any copy of that version describes it.
-        let held_instead = self.versions.withheld_from(number).filter_map(|version| {
-            let (held, _) = self.versions.held(self.versions.get(version)?.subject?.key, number)?;
-            let is_listed = |at: &CopyRef| records.get(at.record).and_then(Record::version) == Some(held);
-            let (at, _) = self.copies_of(held).next()?;
-            (!self.is_sharded && !copies.iter().any(is_listed)).then_some(at)
-        });
-        copies.extend(BTreeSet::from_iter(held_instead));
-        copies.sort_unstable();
-        copies.split_off(copies.len().saturating_sub(CONFIRMED_MAX))
+        NewRecord::new(imported(record, extras), reply.cloned().unwrap_or_default())
     }
 
-    /// Returns whether a message's group has a later version that is current, being released, or withheld from the device.
-    fn has_later_version(&self, number: DeviceNumber, record: &Record) -> bool {
-        let mut in_use = self.versions.in_use_with(Slot::new(number, record).key(), false);
-        in_use.any(|(version, head)| {
-            !head.is_previous
-                && (!head.is_halted || self.versions.withheld(version, number) != Withheld::No)
-                && head
-                    .subject
-                    .is_some_and(|it| it.address == record.address && it.put_time > record.put_time())
-        })
+    /// Returns the records of the messages that a device has last confirmed, oldest first, so that no older message follows them.
+    /// Another member knows retained messages and rollouts from their receipts.
+    fn last_confirmed(&self, number: DeviceNumber) -> Vec<Id> {
+        let is_needed = |at: &CopyRef| {
+            self.records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Delivered)
+                && self.records.get(at.record).is_some_and(|record| record.version().is_none())
+        };
+        let own = self.records.replaceable.range(Slot::all_of(number)).map(|(_, at)| *at);
+        let mut ids = Vec::from_iter(own.filter(is_needed).map(|at| at.record));
+        ids.sort_unstable();
+        ids.drain(..ids.len().saturating_sub(CONFIRMED_MAX));
+        if !self.is_sharded {
+            ids.extend(self.held_releases(number));
+            ids.sort_unstable();
+        }
+        ids
     }
 
     /// Takes over a last confirmed copy, unless the device had confirmed it here.
@@ -229,13 +211,11 @@ impl Messages {
                 out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT | reminders | doubt);
             }
         }
-        for at in tracking.last_confirmed(number) {
-            let Some(record) = tracking.records.get(at.record) else { continue };
-            let mut moving = tracking.moving_record(at, record, false);
+        for record in tracking.last_confirmed(number).into_iter().filter_map(|id| tracking.records.get(id)) {
             // Its result, if it has one, moves separately.
-            let was_behind = tracking.has_later_version(number, record);
-            moving.record.extras =
-                Some(Box::new(Extras { is_summarized: true, was_behind, ..record.put_time_extras() }));
+            let extras =
+                Extras { is_summarized: true, checksum: record.checksum(), ..record.put_time_extras() };
+            let moving = NewRecord::new(imported(record, extras), Bytes::new());
             out.put_u8(UNCOUNTED_RESULT);
             out.put_u32(StoredResult::NONE.0);
             write_moving_record(&moving, &mut out);
@@ -252,6 +232,9 @@ impl Messages {
 
     /// Records that the peer has taken over what [`Self::export_deliveries`] has encoded.
     pub(crate) fn on_deliveries_exported(&mut self, number: DeviceNumber) {
+        if !self.tracking.is_sharded {
+            self.tracking.forget_held_at_departure(number);
+        }
         let mut results = self.moving_results(number);
         results.retain(|(_, copy)| self.takes_count_along(*copy));
         for (at, _) in results {
@@ -350,6 +333,11 @@ impl Messages {
     fn takes_count_along(&self, copy: DeviceCopy) -> bool {
         !copy.has_returned && (self.tracking.is_sharded || copy.result.state() != Some(ResultState::Applied))
     }
+}
+
+/// Returns a record as the next gateway or member stores it.
+fn imported(record: &Record, extras: Extras) -> Record {
+    Record { origin: Origin::Imported, is_copying: false, extras: Some(Box::new(extras)), ..record.clone() }
 }
 
 pub(super) fn write_moving_record(moving: &NewRecord, out: &mut Vec<u8>) {

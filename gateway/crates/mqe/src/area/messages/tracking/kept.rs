@@ -42,6 +42,8 @@ pub(super) struct KeptIndex {
     pub(super) followers: Usage,
     /// The current messages whose groups may have members that lack them.
     pub(super) unchecked: BTreeSet<Id>,
+    /// See [`Tracking::lacking_checksum`].
+    pub(super) without_checksum: BTreeSet<Id>,
 }
 
 /// A kept message.
@@ -110,6 +112,9 @@ impl KeptIndex {
         }
 
         self.expiring.extend(kept.expiry_ms.filter(|_| kept.is_current).map(|at_ms| (at_ms, id)));
+        if record.key.is_some() && extras.version.is_some() && extras.checksum.is_none() {
+            self.without_checksum.insert(id);
+        }
         if kept.is_previous {
             self.previous.insert(id);
         } else if kept.is_current {
@@ -141,6 +146,7 @@ impl KeptIndex {
         self.current.remove(&id);
         self.previous.remove(&id);
         self.unchecked.remove(&id);
+        self.without_checksum.remove(&id);
         self.rollouts.remove(&id);
         self.scheduled.remove(extras.not_before_ms.unwrap_or(0), id);
     }

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use store::Id;
 
-use super::Tracking;
 use super::intake::NewRecord;
 use super::options::Options;
 use super::record::{FIRST_ID, Origin, Record};
 use super::requests::reply_envelope;
 use super::results::ResultState;
+use super::{Checksum, Tracking};
 use crate::area::common::{TrackingError, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::admission::{Plan, Route};
@@ -56,6 +56,7 @@ impl Tracking {
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
             awaits_summary: self.part_reply(at, record).is_some(),
             version: record.version().filter(|_| self.is_sharded).map(|version| (version.0, record.wave())),
+            checksum: record.checksum().map(|checksum| checksum.0),
             result: match self.records.copy_at(at)?.result.state() {
                 Some(ResultState::Applied) => Some(DeviceResult::Applied),
                 _ => self.failure_text(at).map(|text| DeviceResult::Failed(text.to_owned())),
@@ -81,6 +82,7 @@ impl Tracking {
         let mut newest = self.records.with_msg_id(new.msg_id, FIRST_ID).rev().take(SEARCHED_MAX);
         let found = newest.find(|(id, old)| {
             identity(old) == identity(new)
+                && old.checksum() == new.checksum()
                 && old.key == new.key
                 && old.absent_device() == new.absent_device()
                 && (new.is_summarized() || self.requests.summary_covers(new.msg_id, *id) == awaits_summary)
@@ -127,6 +129,9 @@ impl Messages {
             extras.version = Some(Version(version));
             extras.wave = wave;
             extras.continues_retry = moved.is_retry;
+        }
+        if let Some(checksum) = moved.checksum {
+            record.extras.get_or_insert_default().checksum = Some(Checksum(checksum));
         }
         if moved.is_exempt {
             record.set_exempt();

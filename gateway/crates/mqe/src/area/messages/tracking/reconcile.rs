@@ -3,6 +3,7 @@
 //! Events only change facts: the flags of a version, and each device's mark and receipt for it. The copying, a join, a poll and
 //! a send then ask [`Messages::obsolete_outcome`] whether a copy must go, and [`Messages::need`] whether one is missing.
 
+mod arrivals;
 mod conversion;
 mod going_back;
 mod halts;
@@ -29,6 +30,7 @@ use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry};
+pub(crate) use arrivals::Checksum;
 pub(super) use recount::RepeatedCopies;
 pub use recount::RepeatsElsewhere;
 pub use standing::{Difference, RollbackCounts, VersionStanding};
@@ -88,6 +90,15 @@ impl Tracking {
         let pending =
             copies.filter(|at| self.records.copy_at(*at).is_some_and(|copy| copy.state.is_pending()));
         pending.filter_map(|at| self.records.get(at.record))
+    }
+
+    /// Returns the last copy in a slot that its device has confirmed. A put by a slow clock can arrive last.
+    fn last_confirmed_in(&self, slot: Slot) -> Option<(CopyRef, &Record)> {
+        let copies = self.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
+        let confirmed =
+            copies.filter(|at| self.records.copy_at(*at).is_some_and(|it| it.state == CopyState::Delivered));
+        let last = confirmed.max_by_key(|at| self.records.copy(*at).map_or(at.record, |(id, _)| id))?;
+        Some((last, self.records.get(last.record)?))
     }
 
     /// Iterates over the records of a version's releases.
@@ -267,7 +278,10 @@ impl Messages {
         };
         let mut versions = self.versions(to, record).rev();
         versions.any(|(at, other)| is_newer((at.record, other), (id, record)) && !is_uncovered(at, other))
-            || record.has_late_id() && !to.is_held() && self.tracking.holds_later(to.number, record)
+            || record.has_late_id()
+                && !to.is_held()
+                && (self.tracking.holds_later(to.number, record)
+                    || self.tracking.repeats_held(record, to.number))
     }
 
     /// Returns whether a stored message was cancelled or replaced.
@@ -284,6 +298,7 @@ impl Messages {
         self.tracking.records.set_replaceable(own_slot, at, true);
         self.note_recipient(to, at.record);
         for (slot, older) in versions {
+            self.tracking.pass_on_starvation(older, at.record);
             let is_finished =
                 self.tracking.records.copy_at(older).is_some_and(|copy| !copy.state.is_pending());
             if is_finished {

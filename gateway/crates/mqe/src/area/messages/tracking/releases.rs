@@ -4,7 +4,6 @@ use bytes::Bytes;
 use mq_wire::MsgId;
 use store::{Id, UnitId};
 
-use super::Tracking;
 use super::extras::{Kept, Selection};
 use super::intake::{NewRecord, Staged};
 use super::marks::{Caveat, Mark};
@@ -13,6 +12,7 @@ use super::rank::was_put_after;
 use super::record::{CopyRef, LAST_ID, Origin, Record};
 use super::requests::reply_envelope;
 use super::versions::{Head, Subject};
+use super::{Checksum, Tracking};
 use crate::area::common::{
     Audience, Deferral, DeviceNumber, Ending, NOT_BEFORE, Release, Rollout, TrackingError, Version, Wave,
 };
@@ -180,8 +180,10 @@ impl Messages {
         let has_arrived = plan.message.asks_to_be_held();
         let reply =
             if options.wants_summary && has_arrived { reply_envelope(plan.message) } else { Bytes::new() };
+        let checksum = options.rollout.as_ref().and_then(|_| self.checksum_for_peers(plan.message, &options));
         let mut record = kept_record(now, to, plan.message, options, true);
         let extras = record.extras.get_or_insert_default();
+        extras.checksum = checksum;
         let is_follower = extras.rollout.is_none() && plan.message.not_before_ms() <= Some(now.wall_ms);
         extras.not_before_ms = due_ms.or(extras.not_before_ms);
         extras.version = extras.rollout.is_some().then_some(version);
@@ -208,6 +210,7 @@ impl Messages {
             options.wants_summary && release.is_some_and(|(release, _)| release.is_summarized);
         let reply = if is_summarized { reply_envelope(message) } else { Bytes::new() };
         let is_retained = options.is_retained;
+        let checksum = release.and_then(|_| self.checksum_for_peers(message, &options));
         let mut record = Record::new(to, message, options, Origin::Local, now.wall_ms);
         if let Some((release, selection)) = release {
             let extras = record.extras.get_or_insert_default();
@@ -218,6 +221,7 @@ impl Messages {
             extras.counts_as_put =
                 release.counts_as_put.or(extras.counts_as_put).filter(|it| *it != record.put_at);
             extras.unreleased = release.unreleased;
+            extras.checksum = checksum;
             // The member keeps it only for devices that may come later.
             extras.is_summarized = self.tracking.is_sharded
                 && release.is_retained
@@ -230,6 +234,11 @@ impl Messages {
         self.note_claims(&mut record, message, false);
         let source = record.wave().is_none().then_some(message.origin_qmgr);
         Box::new(NewRecord { source, ..NewRecord::new(record, reply) })
+    }
+
+    /// Returns the checksum of a version, if it has a key. A sharded gateway has no peers.
+    fn checksum_for_peers(&self, message: &DeviceMessage, options: &Options) -> Option<Checksum> {
+        (options.key.is_some() && !self.tracking.is_sharded).then(|| Checksum::of(message))
     }
 
     pub(crate) fn stage_release(&mut self, record: Box<NewRecord>, release: Option<Release>, unit: UnitId) {

@@ -9,7 +9,8 @@ use mq_wire::MsgId;
 use store::Id;
 
 use super::Tracking;
-use super::record::{CopyRef, FIRST_ID, Record};
+use super::record::{CopyRef, CopyState, FIRST_ID, Record};
+use super::replace::{Key, Slot};
 use crate::area::common::DeviceNumber;
 use crate::area::messages::Messages;
 use crate::area::messages::queue::Entry;
@@ -24,7 +25,7 @@ const PASSING_MESSAGES_MIN: u8 = 5;
 pub(super) struct Starvation(BTreeMap<DeviceNumber, Passing>);
 
 /// A series of such messages.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Passing {
     first_ms: u64,
     last_ms: u64,
@@ -32,11 +33,17 @@ struct Passing {
     /// The id and priority of the last one.
     id: Id,
     priority: u8,
+    /// The messages that have replaced a starved one since then.
+    successors: BTreeMap<Key, MsgId>,
 }
 
 impl Passing {
     fn is_long(&self) -> bool {
         self.last_ms >= self.first_ms + STARVED_MS_MIN && self.messages >= PASSING_MESSAGES_MIN
+    }
+
+    fn is_successor(&self, record: &Record) -> bool {
+        self.successors.get(&Slot::new(DeviceNumber::NONE, record).key()) == Some(&record.msg_id)
     }
 }
 
@@ -52,7 +59,20 @@ impl Tracking {
             return false;
         };
         self.long_passing(copy.number, record)
-            .is_some_and(|passing| id < passing.id || record.priority < passing.priority)
+            .is_some_and(|it| id < it.id || record.priority < it.priority || it.is_successor(record))
+    }
+
+    /// Lets a new message count as starved in place of an older one, unless it has a higher priority or the device has gone.
+    pub(super) fn pass_on_starvation(&mut self, older: CopyRef, new: Id) {
+        let Some(copy) = self.records.copy_at(older).filter(|_| self.is_starved(older)) else { return };
+        let Some((old, new)) = self.records.get(older.record).zip(self.records.get(new)) else { return };
+        if let Some(passing) = self.starvation.0.get_mut(&copy.number)
+            && copy.state != CopyState::Delivered
+            && new.priority <= old.priority
+            && new.arrived_ms <= passing.last_ms + STARVED_MS_MIN
+        {
+            passing.successors.insert(Slot::new(copy.number, new).key(), new.msg_id);
+        }
     }
 
     /// Like [`Self::is_starved`], for a version whose copy was dropped.
@@ -61,9 +81,12 @@ impl Tracking {
         records.any(|(_, record)| self.long_passing(number, record).is_some())
     }
 
-    /// Returns a device's series, if that is long and has continued since a message arrived.
+    /// Returns a device's series, if that is long and has continued since a message or its predecessor arrived.
     fn long_passing(&self, number: DeviceNumber, record: &Record) -> Option<&Passing> {
-        self.starvation.0.get(&number).filter(|it| it.is_long() && record.arrived_ms <= it.last_ms)
+        self.starvation
+            .0
+            .get(&number)
+            .filter(|it| it.is_long() && (record.arrived_ms <= it.last_ms || it.is_successor(record)))
     }
 }
 
@@ -81,10 +104,13 @@ impl Messages {
         let earlier = devices.remove(&number);
         if has_passed {
             let last_ms = self.now.wall_ms;
-            let first_ms = earlier.map_or(last_ms, |passing| passing.first_ms);
+            let first_ms = earlier.as_ref().map_or(last_ms, |passing| passing.first_ms);
             let messages = earlier.map_or(1, |passing| passing.messages.saturating_add(1));
             let Entry { id, priority, .. } = *confirmed;
-            devices.insert(number, Passing { first_ms, last_ms, messages, id, priority });
+            devices.insert(
+                number,
+                Passing { first_ms, last_ms, messages, id, priority, successors: BTreeMap::new() },
+            );
         }
     }
 }

@@ -81,11 +81,6 @@ impl Tracking {
         }
     }
 
-    /// Returns whether a device has come from a peer, and has had no message with a version's key here since.
-    pub(super) fn is_assumed(&self, version: Version, number: DeviceNumber) -> bool {
-        self.versions.receipt(version, number) == Receipt::Again && self.mark(version, number) == Mark::Served
-    }
-
     fn take_back(&mut self, version: Version, subject: Subject, number: DeviceNumber) {
         self.void(version, number);
         self.uncover_passed_over(subject, number);

@@ -13,7 +13,7 @@ use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Withheld};
-use crate::area::messages::tracking::record::CopyRef;
+use crate::area::messages::tracking::record::{CopyRef, CopyState};
 use crate::area::messages::tracking::results::ResultState;
 use crate::area::messages::tracking::versions::Head;
 use crate::area::messages::transaction::Transaction;
@@ -112,6 +112,20 @@ impl Messages {
                 self.withdraw_if_obsolete(device, id, tx);
             }
         }
+    }
+
+    /// Withdraws a halted copy that is next for a peer, and returns whether it has. The peer must be known to lack it. Another
+    /// member withdraws such a copy itself, and a cancellation travels with its copy.
+    pub(crate) fn withhold_from_peer(&mut self, to: &Recipient, id: Id, tx: &mut Transaction) -> bool {
+        let Tracking { records, is_sharded, .. } = &self.tracking;
+        let is_halted = |at: CopyRef| {
+            records.copy_at(at).is_some_and(|copy| copy.state == CopyState::Waiting)
+                && records.get(at.record).is_some_and(|it| self.tracking.is_halted(it) && !it.is_cancelled)
+        };
+        !is_sharded
+            && records.find(id).is_some_and(is_halted)
+            && !self.may_have_message(to.number, id)
+            && self.finish_id(to, id, Outcome::Cancelled, tx)
     }
 
     /// Returns the number of devices that a retry of a rollout reaches. It skips those that have left the group or have a later version.

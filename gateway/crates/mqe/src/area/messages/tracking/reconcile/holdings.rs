@@ -14,10 +14,10 @@ use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Receipt, Withheld};
 use crate::area::messages::tracking::rank::is_newer;
 use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
-use crate::area::messages::tracking::replace::{Key, Slot};
+use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::versions::Head;
 use crate::area::messages::transaction::Transaction;
-use crate::area::registry::Recipient;
+use crate::area::registry::{Recipient, Role};
 
 impl Tracking {
     /// Records that a device has confirmed a copy in this record.
@@ -75,7 +75,8 @@ impl Tracking {
             }
             _ => false,
         };
-        if !is_lost || record.extras.as_ref().is_some_and(|extras| extras.unreleased.is_some()) {
+        let is_unreleased = record.extras.as_ref().is_some_and(|extras| extras.unreleased.is_some());
+        if !is_lost || is_unreleased || self.repeats_held(record, number) {
             return;
         }
         let slot = Slot::new(number, record);
@@ -143,16 +144,7 @@ impl Tracking {
         for at in Vec::from_iter(latest.map(|(at, ..)| at)) {
             self.cover_older(at, any_key);
         }
-    }
-
-    /// Records that a device's version is unknown, because it gets or has got one at a peer.
-    pub(in crate::area::messages::tracking) fn forget_held(&mut self, key: Key, number: DeviceNumber) {
-        self.versions.set_held(key, number, None);
-        for (version, _) in Vec::from_iter(self.versions.in_use_with(key, false)) {
-            if self.mark(version, number) != Mark::Unserved {
-                self.versions.set_receipt(version, number, Receipt::Again);
-            }
-        }
+        self.keep_comparisons(id);
     }
 
     /// Lets a device have new copies of the versions that matched none of its subscriptions.
@@ -167,10 +159,11 @@ impl Messages {
     /// Updates the marks for a copy that is about to end.
     pub(in crate::area::messages) fn on_copy_ending(
         &mut self,
-        number: DeviceNumber,
+        owner: &Recipient,
         entry: &Entry,
         outcome: Outcome,
     ) {
+        let number = owner.number;
         let is_unanswered = match outcome {
             Outcome::Forced(_) => true,
             Outcome::Undeliverable(_) => entry.deliveries() > self.attempts_of(number, entry.id).releases,
@@ -185,8 +178,10 @@ impl Messages {
         let is_withheld = tracking.is_halted(record);
         let has_expired = record.has_expired(self.now.wall_ms);
         let is_displaced = outcome == Outcome::Displaced && is_waiting && entry.deliveries() == 0;
-        let is_at_peer = outcome.copy_state() == Some(CopyState::Moved) && !tracking.is_sharded;
-        let slot = (is_displaced || is_at_peer).then(|| Slot::new(number, record));
+        let is_forwarded = outcome.copy_state() == Some(CopyState::Moved)
+            && owner.role() == Role::Away
+            && !tracking.is_sharded;
+        let slot = (is_displaced || is_forwarded).then(|| Slot::new(number, record));
         match slot.filter(|slot| tracking.versions.owable_with(slot.key(), false).next().is_some()) {
             // Its record cannot tell a displaced copy from a purged one, which would cover the older versions.
             Some(slot) if is_displaced => tracking.records.forget_replaceable(slot, at),
@@ -249,16 +244,6 @@ impl Messages {
         if self.tracking.records.last_state(original, number) == Some(CopyState::Replaced) {
             self.tracking.note_missed(original, number, Outcome::Replaced, self.now.wall_ms);
             self.tracking.on_copy_dropped(original, number, Outcome::Replaced);
-        }
-    }
-
-    /// Records that a device from a peer gets no copy of a current message, because a move is not a join.
-    pub(crate) fn skip_for_arrival(&mut self, current: Id, number: DeviceNumber) {
-        let Some((version, _)) = self.tracking.selection(current) else { return };
-        if matches!(self.tracking.mark(version, number), Mark::Unserved | Mark::Owed) {
-            self.tracking.versions.set_mark(version, number, Mark::Served);
-            self.tracking.versions.set_receipt_unless_held(version, number, Receipt::Again);
-            self.tracking.versions.set_withheld(version, number, Withheld::No);
         }
     }
 

@@ -8,7 +8,7 @@ use crate::DeviceName;
 use crate::area::common::Version;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
-use crate::area::messages::tracking::record::{CopyRef, CopyState, FIRST_ID, Record};
+use crate::area::messages::tracking::record::{CopyState, FIRST_ID, Record};
 use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::{Head, Subject};
 use crate::area::registry::{Recipient, Registry};
@@ -33,7 +33,7 @@ pub enum Difference {
     Stopped,
     /// An exit has left it out.
     Skipped,
-    /// It has come from a peer, where it may have got another version.
+    /// It has come from a peer, and is not known to have the version's data or a later message.
     Moved,
     /// Its version is halted or cancelled, or is a rollout that has ended early.
     Withdrawn,
@@ -56,8 +56,6 @@ pub struct VersionStanding {
     pub wanted: Option<MsgId>,
     /// `None` if it needs nothing.
     pub difference: Option<Difference>,
-    /// Whether it has certainly missed a version during a move.
-    pub(super) has_missed: bool,
     /// The version that it lacks, if it is uncovered.
     pub(super) missed: Option<Version>,
 }
@@ -193,12 +191,11 @@ impl Tracking {
                 .filter(move |(_, at)| self.records.copy_at(*at).is_some_and(|it| is_selected(it.state)));
             selected.filter_map(|(_, at)| Some((*at, self.records.get(at.record)?)))
         };
-        let is_recent = |record: &&Record| record.put_time().compare(since).is_ge();
-        // A put by a slow clock can arrive last.
-        let made = |at: CopyRef| self.records.copy(at).map_or(at.record, |(id, _)| id);
-        let last = copies(|state| state == CopyState::Delivered).max_by_key(|(at, _)| made(*at));
-        let confirmed = last.map(|(_, record)| record);
-        let is_running = self.versions.in_use_with(key, false).any(|(_, head)| head.is_running);
+        let is_recent = |record: &&Record| {
+            record.put_time().compare(since).is_ge()
+                || wanted.is_some_and(|(version, _)| self.has_brought_data_of(record, version))
+        };
+        let confirmed = self.last_confirmed_in(Slot::with_key(number, key)).map(|(_, record)| record);
         let in_use = self.versions.in_use_with(key, false).map(|(_, head)| head);
         let mut standing = VersionStanding {
             subject: [head]
@@ -210,8 +207,6 @@ impl Tracking {
             wanted: wanted.map(|(_, head)| head.msg_id),
             difference: None,
             missed: None,
-            has_missed: held.is_some()
-                || confirmed.and_then(|it| it.extras.as_ref()).is_some_and(|it| it.was_behind) && !is_running,
         };
 
         let counted = held.filter(|(version, head)| {
@@ -230,8 +225,12 @@ impl Tracking {
                 standing.wanted = standing.has;
                 standing.difference = has_failed.then_some(Difference::Failed);
             }
-        } else if held.is_none() && confirmed.filter(is_recent).is_some() {
-            standing.wanted = standing.has;
+        } else if let Some(record) = confirmed.filter(|it| held.is_none() && is_recent(it)) {
+            if self.has_brought_failure(record, number) {
+                standing.difference = Some(Difference::Failed);
+            } else {
+                standing.wanted = standing.has;
+            }
         } else if let Some((version, head)) = wanted {
             let is_refused = copies(|_| true).any(|(at, record)| {
                 record.put_time().compare(since).is_gt()

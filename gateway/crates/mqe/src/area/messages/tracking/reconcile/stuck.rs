@@ -52,6 +52,13 @@ struct Examination {
     stuck: Stuck,
 }
 
+impl Stuck {
+    /// Creates a problem without examples.
+    pub fn new(msg_id: MsgId, difference: Difference, count: u64) -> Self {
+        Self { msg_id, difference, count, examples: Vec::new(), successor: None }
+    }
+}
+
 impl StuckSearch {
     /// Returns the problems that it has found so far.
     pub fn into_found(self) -> Vec<Stuck> {
@@ -67,13 +74,12 @@ impl Examination {
             (Difference::Stopped, Some(Difference::Stopped | Difference::Failed)) => {
                 standing.wanted == msg_id
             }
-            (Difference::Stopped, Some(Difference::Moved)) => {
-                standing.has_missed && standing.wanted == msg_id
-            }
             (Difference::Withdrawn, found) => {
                 matches!(found, Some(Difference::Withdrawn | Difference::Failed)) && standing.has == msg_id
             }
-            (Difference::Starved, Some(Difference::Starved)) => standing.wanted == msg_id,
+            (difference @ (Difference::Starved | Difference::Moved), found) => {
+                found == Some(difference) && standing.wanted == msg_id
+            }
             (Difference::Uncovered, _) => standing.missed == Some(self.version),
             (difference, found) => found == Some(difference),
         };
@@ -126,6 +132,7 @@ impl Tracking {
         let head = self.versions.get(version).filter(|head| head.subject.is_some())?;
         let (mark, receipts): (_, &[Receipt]) = match difference {
             Difference::Stopped => (Some(Mark::Failed), &[Receipt::Stopped, Receipt::Again]),
+            Difference::Moved => (None, &[Receipt::Again]),
             Difference::Stranded => (None, &[Receipt::Held]),
             Difference::Uncovered => (Some(Mark::Owed), &[]),
             Difference::Starved => (None, &[]),
@@ -143,7 +150,7 @@ impl Tracking {
         (!suspects.is_empty()).then(|| {
             let successor =
                 self.versions.way_back_to(head).and_then(|it| Some(self.versions.get(it)?.msg_id));
-            let stuck = Stuck { msg_id: head.msg_id, difference, count: 0, examples: Vec::new(), successor };
+            let stuck = Stuck { successor, ..Stuck::new(head.msg_id, difference, 0) };
             Examination { version, head, suspects, stuck }
         })
     }
@@ -154,6 +161,7 @@ impl Tracking {
         let is_given_up = self.is_left_over(head) || head.is_abandoned() && head.is_halted;
         let problems = [
             (Difference::Stopped, head.is_current),
+            (Difference::Moved, head.is_current),
             (Difference::Stranded, head.is_recalled),
             (
                 Difference::Withdrawn,
