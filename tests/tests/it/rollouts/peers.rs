@@ -171,6 +171,30 @@ fn shop_that_moves_during_its_rollback_returns_to_the_good_list() {
 }
 
 #[test]
+fn list_that_was_rolled_back_at_the_peer_does_not_count_or_spread_there() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    let [good, bad] = ["good", "bad"].map(|text| {
+        let id = put_at_peer(new, text, 1);
+        put_at_peer(old, text, 3);
+        assert_eq!(received(old, "SHOP1"), [text]);
+        if text == "good" {
+            assert_eq!(received(old, "SHOP2"), [text]);
+        }
+        id
+    });
+    end(new, "rollback", &bad);
+    move_shop(&peers, "SHOP2");
+    assert_eq!(received(new, "SHOP2"), [""; 0]);
+    assert_eq!((standing(new, "SHOP2"), new.problems()), (Value::Null, String::new()));
+
+    move_shop(&peers, "SHOP1");
+    wait_until_named(new, &good, "SHOP1");
+    succeeds(new, "deliveries resend SHOP1", "again");
+    assert_eq!(received(new, "SHOP1"), ["good"]);
+}
+
+#[test]
 fn second_halt_stops_a_copy_that_waits_to_be_forwarded() {
     let mut peers = start_peers();
     let id = halt(&peers.gateways[0], "list");

@@ -281,7 +281,7 @@ impl Messages {
             || record.has_late_id()
                 && !to.is_held()
                 && (self.tracking.holds_later(to.number, record)
-                    || self.tracking.repeats_held(record, to.number))
+                    || self.tracking.is_unwanted_from_peer(record, to.number))
     }
 
     /// Returns whether a stored message was cancelled or replaced.

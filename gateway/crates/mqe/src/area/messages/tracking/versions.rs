@@ -445,12 +445,16 @@ impl Versions {
         with_key.filter(move |(_, put_time, _)| put_time.compare(time).is_gt()).map(|(.., version)| *version)
     }
 
+    /// Iterates over the versions with a key, oldest first.
+    pub(super) fn with_key(&self, key: Key) -> impl DoubleEndedIterator<Item = Version> {
+        let all = (key, PutTime::default(), Version(0))..=(key, PutTime::MAX, Version(u64::MAX));
+        self.by_key.range(all).map(|(.., version)| *version)
+    }
+
     /// Returns the version with a key that a device holds.
     pub(super) fn held(&self, key: Key, number: DeviceNumber) -> Option<(Version, Head)> {
-        let versions =
-            self.by_key.range((key, PutTime::default(), Version(0))..=(key, PutTime::MAX, Version(u64::MAX)));
-        let (.., version) = versions.rev().find(|(.., it)| self.receipt(*it, number) == Receipt::Held)?;
-        Some((*version, self.get(*version)?))
+        let version = self.with_key(key).rfind(|it| self.receipt(*it, number) == Receipt::Held)?;
+        Some((version, self.get(version)?))
     }
 
     /// Records the last message with a key that a device has confirmed. That need not be a version.

@@ -12,9 +12,11 @@ use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt, Withheld};
+use crate::area::messages::tracking::rank::PutTime;
 use crate::area::messages::tracking::record::{CopyRef, CopyState, Origin, Record};
 use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::results::ResultState;
+use crate::area::messages::tracking::versions::Head;
 
 /// The length and the CRC-32 of a version's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +41,7 @@ impl Tracking {
     }
 
     /// Returns whether a message has come from a peer, and has the data of a version.
-    pub(super) fn has_brought_data_of(&self, record: &Record, version: Version) -> bool {
+    fn has_brought_data_of(&self, record: &Record, version: Version) -> bool {
         let own = || self.releases_of(version).find_map(|id| self.records.get(id)?.checksum());
         record.origin != Origin::Local && record.checksum().is_some_and(|checksum| own() == Some(checksum))
     }
@@ -50,11 +52,27 @@ impl Tracking {
         record.origin != Origin::Local && result().is_some_and(ResultState::is_failure)
     }
 
-    /// Returns whether a forwarded copy repeats the version that its device has had from this gateway.
-    pub(super) fn repeats_held(&self, record: &Record, number: DeviceNumber) -> bool {
+    /// Returns whether a message has come from a peer, and has the data of a version that was rolled back here, and of none in use.
+    fn has_brought_recalled(&self, record: &Record) -> bool {
+        let same = || {
+            let with_key = self.versions.with_key(Slot::new(DeviceNumber::NONE, record).key());
+            with_key.filter(|it| self.has_brought_data_of(record, *it)).filter_map(|it| self.versions.get(it))
+        };
+        record.origin != Origin::Local && same().any(|head| head.is_recalled) && !same().any(Head::is_in_use)
+    }
+
+    /// Returns whether a device that has a message does not need the version that was put at a time.
+    pub(super) fn is_as_good_as(&self, record: &Record, version: Option<Version>, put_time: PutTime) -> bool {
+        record.put_time().compare(put_time).is_ge() && !self.has_brought_recalled(record)
+            || version.is_some_and(|version| self.has_brought_data_of(record, version))
+    }
+
+    /// Returns whether a copy from a peer was rolled back here, or is forwarded to a device that has had its data here.
+    pub(super) fn is_unwanted_from_peer(&self, record: &Record, number: DeviceNumber) -> bool {
         let held = || self.versions.held(Slot::new(number, record).key(), number);
-        record.origin == Origin::Forwarded
-            && held().is_some_and(|(version, _)| self.has_brought_data_of(record, version))
+        self.has_brought_recalled(record)
+            || record.origin == Origin::Forwarded
+                && held().is_some_and(|(version, _)| self.has_brought_data_of(record, version))
     }
 
     /// Keeps the results of the comparison in the receipts, if a record from a peer is about to be deleted.
@@ -77,16 +95,16 @@ impl Tracking {
         }
 
         let in_use = self.versions.in_use_with(slot.key(), false);
-        let receipts =
-            in_use.filter(|(version, _)| self.is_assumed(*version, number)).filter_map(|(version, head)| {
-                if self.has_brought_data_of(record, version) && head.is_current {
-                    Some((version, Receipt::Held))
-                } else {
-                    record.put_time().compare(head.put_time()).is_ge().then_some((version, Receipt::None))
-                }
-            });
-        for (version, receipt) in Vec::from_iter(receipts) {
-            self.versions.set_receipt(version, number, receipt);
+        let is_settled = |(version, head): &(Version, Head)| {
+            self.is_assumed(*version, number) && self.is_as_good_as(record, Some(*version), head.put_time())
+        };
+        let settled = in_use.filter(is_settled).map(|(it, _)| (it, self.has_brought_data_of(record, it)));
+        for (version, has_its_data) in Vec::from_iter(settled) {
+            if has_its_data {
+                self.versions.set_held(slot.key(), number, Some(version));
+            } else {
+                self.versions.set_receipt(version, number, Receipt::None);
+            }
         }
     }
 

@@ -76,7 +76,7 @@ impl Tracking {
             _ => false,
         };
         let is_unreleased = record.extras.as_ref().is_some_and(|extras| extras.unreleased.is_some());
-        if !is_lost || is_unreleased || self.repeats_held(record, number) {
+        if !is_lost || is_unreleased || self.is_unwanted_from_peer(record, number) {
             return;
         }
         let slot = Slot::new(number, record);

@@ -191,10 +191,8 @@ impl Tracking {
                 .filter(move |(_, at)| self.records.copy_at(*at).is_some_and(|it| is_selected(it.state)));
             selected.filter_map(|(_, at)| Some((*at, self.records.get(at.record)?)))
         };
-        let is_recent = |record: &&Record| {
-            record.put_time().compare(since).is_ge()
-                || wanted.is_some_and(|(version, _)| self.has_brought_data_of(record, version))
-        };
+        let is_recent =
+            |record: &&Record| self.is_as_good_as(record, wanted.map(|(version, _)| version), since);
         let confirmed = self.last_confirmed_in(Slot::with_key(number, key)).map(|(_, record)| record);
         let in_use = self.versions.in_use_with(key, false).map(|(_, head)| head);
         let mut standing = VersionStanding {
