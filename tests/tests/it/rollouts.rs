@@ -4,6 +4,7 @@ mod full_queues;
 mod letters;
 mod missed;
 mod options;
+mod peer_histories;
 mod peers;
 mod replaced;
 mod resuming;

@@ -6,6 +6,8 @@ use super::rollback::behind;
 use super::versions::{put_at_peer, put_with_options_at_peer, received};
 use super::*;
 
+const SHORT_RETENTION: &str = "[devices]\ndelivery_record_seconds = 2\n";
+
 /// Starts two peers. The first has SHOP1 to SHOP3, and the second SHOP9.
 fn start_peers() -> Peers {
     start_peers_with("")
@@ -19,7 +21,7 @@ fn start_peers_with(config: &str) -> Peers {
 }
 
 fn move_shop(peers: &Peers, shop: &str) {
-    peers.move_device(0, &format!("{shop} --to GATE2")).assert_success();
+    peers.move_device(0, &format!("{shop} --to GATE2 --yes")).assert_success();
 }
 
 /// Starts a rollout to SHOP1 to SHOP3, and returns its MsgId.
@@ -112,14 +114,27 @@ fn copy_that_has_moved_with_the_current_data_is_waiting_and_then_counts_unless_i
     new.wait_until_problem(&format!("{current} has failed at, or will not reach, 1 device (SHOP3)"));
 }
 
+/// Waits until the records that have finished at a gateway are due for deletion.
+fn outlast_records(gateway: &Service) {
+    succeeds(gateway, "devices add CLOCK", "");
+    let line = "gw send CLOCK TICKS --empty --property mqe_replace=tick --json";
+    let sent: Value = serde_json::from_str(&crate::inputs::assert_shell(gateway, line, true, "")).unwrap();
+    let id = sent["message_id"].as_str().unwrap();
+    succeeds(gateway, "devices remove CLOCK --mode purge --yes", "");
+    wait::until("the end of the record", TIMEOUT, || {
+        let (status, body) = gateway.get(&format!("/deliveries/{id}"));
+        (status == 404 || body.contains(r#""from_history":true"#)).then_some(())
+    });
+}
+
 #[test]
 fn comparison_outlasts_the_records_at_both_gateways() {
-    let peers = start_peers_with("[devices]\ndelivery_record_seconds = 2\n");
+    let peers = start_peers_with(SHORT_RETENTION);
     let [old, new] = &peers.gateways;
     put_with_options_at_peer(new, "RULES", "earlier", RETAIN, 1);
     let options = format!("{RETAIN} {ONE_WAVE}");
     let ids = ["PRICES", "RULES"].map(|queue| put_with_options_at_peer(old, queue, "list", &options, 3));
-    let current = put_at_peer(new, "list", 1);
+    put_at_peer(new, "list", 1);
     for shop in ["SHOP1", "SHOP2", "SHOP3"] {
         assert_eq!(received(old, shop), ["list", "list"]);
     }
@@ -128,12 +143,75 @@ fn comparison_outlasts_the_records_at_both_gateways() {
     }
 
     move_shop(&peers, "SHOP2");
-    wait::until("the end of the shop's record", TIMEOUT, || {
-        assert_eq!((standing(new, "SHOP2"), new.problems()), (Value::Null, String::new()));
-        let shown = run_tool(new, &["devices", "show", "SHOP2"]);
-        (shown.contains(&format!("has {current}")) && !shown.contains(&ids[1])).then_some(())
-    });
+    outlast_records(new);
     assert_eq!((standing(new, "SHOP2"), new.problems()), (Value::Null, String::new()));
+    peers.move_device(1, "SHOP2 --to GATE1").assert_success();
+    assert_eq!((standing(old, "SHOP2"), old.problems()), (Value::Null, String::new()));
+}
+
+#[test]
+fn shop_that_returns_with_an_older_list_stays_named() {
+    let peers = start_peers_with(SHORT_RETENTION);
+    let [old, new] = &peers.gateways;
+    let monday = put_at_peer(new, "monday", 1);
+    let tuesday = put_at_peer(old, "tuesday", 3);
+    assert_eq!(received(old, "SHOP2"), ["tuesday"]);
+    move_shop(&peers, "SHOP2");
+    succeeds(new, "deliveries resend SHOP2", "again");
+    assert_eq!(received(new, "SHOP2"), ["monday"]);
+    peers.move_device(1, "SHOP2 --to GATE1").assert_success();
+
+    outlast_records(old);
+    assert_eq!(standing(old, "SHOP2"), json!(["SHOP2", monday, tuesday, "moved"]));
+    wait_until_named(old, &tuesday, "SHOP2");
+}
+
+#[test]
+fn rollout_passes_over_a_shop_that_has_brought_its_list_and_still_becomes_current() {
+    for is_put_first_at_peer in [false, true] {
+        let peers = start_peers();
+        let [old, new] = &peers.gateways;
+        succeeds(new, "groups add first SHOP9", "");
+        let options = format!("{RETAIN} --property mqe_waves=first,100%");
+        let put_at_new = || put_with_options_at_peer(new, "PRICES", "list", &options, 1);
+        let early = is_put_first_at_peer.then(put_at_new);
+        put_at_peer(old, "list", 3);
+        let id = early.unwrap_or_else(put_at_new);
+        assert_eq!(received(old, "SHOP1"), ["list"]);
+        move_shop(&peers, "SHOP1");
+        move_shop(&peers, "SHOP2");
+        assert_eq!(["SHOP2", "SHOP9"].map(|shop| received(new, shop)), [["list"], ["list"]]);
+
+        wait_for_report(new, &id, "/is_current", true);
+        wait_for_report(new, &id, "/counts/replaced", 2);
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(new, shop).concat()), ["", ""]);
+        assert_eq!((behind(new), new.problems()), (json!([]), String::new()));
+    }
+}
+
+#[test]
+fn shop_that_returns_with_the_halted_list_does_not_get_it_again() {
+    for is_put_first_at_peer in [false, true] {
+        let peers = start_peers();
+        let [old, new] = &peers.gateways;
+        if is_put_first_at_peer {
+            put_at_peer(new, "list", 1);
+        }
+        let id = halt(old, "list");
+        if !is_put_first_at_peer {
+            put_at_peer(new, "list", 1);
+        }
+        move_shop(&peers, "SHOP2");
+        succeeds(new, "deliveries resend SHOP2", "again");
+        assert_eq!(received(new, "SHOP2"), ["list"]);
+        peers.move_device(1, "SHOP2 --to GATE1").assert_success();
+
+        succeeds(old, &format!("deliveries resume {id}"), "");
+        wait_for_report(old, &id, "/is_current", true);
+        assert_eq!(wait_for_list(old, "SHOP3"), ["list"]);
+        assert_eq!((received(old, "SHOP2"), standing(old, "SHOP2")), (Vec::new(), Value::Null));
+        assert!(!old.problems().contains("clock"));
+    }
 }
 
 #[test]
@@ -171,27 +249,74 @@ fn shop_that_moves_during_its_rollback_returns_to_the_good_list() {
 }
 
 #[test]
-fn list_that_was_rolled_back_at_the_peer_does_not_count_or_spread_there() {
+fn rollback_at_the_peer_returns_only_the_shops_with_the_bad_list_whenever_they_arrive() {
+    for (has_good_list, moves_first) in [(true, false), (true, true), (false, false), (false, true)] {
+        let peers = start_peers_with(SHORT_RETENTION);
+        let [old, new] = &peers.gateways;
+        if has_good_list {
+            put_at_peer(new, "good", 1);
+            put_at_peer(old, "good", 3);
+            assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(old, shop)), [["good"], ["good"]]);
+        }
+        let bad = put_at_peer(new, "bad", 1);
+        put_at_peer(old, "bad", 3);
+        assert_eq!(received(old, "SHOP1"), ["bad"]);
+        if moves_first {
+            move_shop(&peers, "SHOP1 SHOP2");
+        }
+        end(new, "rollback", &bad);
+        outlast_records(new);
+        if !moves_first {
+            move_shop(&peers, "SHOP1 SHOP2");
+        }
+
+        assert_eq!(received(new, "SHOP2"), [""; 0], "{has_good_list} {moves_first}");
+        if has_good_list {
+            assert_eq!(wait_for_list(new, "SHOP1"), ["good"]);
+            assert_eq!(["SHOP1", "SHOP2"].map(|shop| standing(new, shop)), [Value::Null, Value::Null]);
+        } else {
+            new.wait_until_problem("has no earlier version for 1 device (SHOP1)");
+        }
+    }
+}
+
+#[test]
+fn list_that_is_stopped_at_the_peer_does_not_reach_an_arriving_shop_until_it_resumes() {
+    for ending in ["resume", "cancel"] {
+        let peers = start_peers();
+        let [old, new] = &peers.gateways;
+        let options = format!("{ONE_WAVE} {RESULT} {RETAIN}");
+        let id = put_with_options_at_peer(new, "PRICES", "list", &options, 1);
+        start_rollout(old, "list");
+        answer(new, "SHOP9", &id, "failed");
+        new.wait_until_problem("in wave 1 failed");
+        move_shop(&peers, "SHOP1 SHOP2");
+        assert_eq!(received(new, "SHOP1"), [""; 0]);
+
+        if ending == "resume" {
+            succeeds(new, &format!("deliveries resume {id}"), "");
+            wait_for_report(new, &id, "/is_current", true);
+            assert_eq!(["SHOP1", "SHOP2"].map(|shop| wait_for_list(new, shop)), [["list"], ["list"]]);
+        } else {
+            end(new, "cancel", &id);
+        }
+        assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(new, shop).concat()), ["", ""]);
+    }
+}
+
+#[test]
+fn list_that_was_rolled_back_for_another_group_still_arrives() {
     let peers = start_peers();
     let [old, new] = &peers.gateways;
-    let [good, bad] = ["good", "bad"].map(|text| {
-        let id = put_at_peer(new, text, 1);
-        put_at_peer(old, text, 3);
-        assert_eq!(received(old, "SHOP1"), [text]);
-        if text == "good" {
-            assert_eq!(received(old, "SHOP2"), [text]);
-        }
-        id
-    });
-    end(new, "rollback", &bad);
+    succeeds(new, "groups add south SHOP9", "");
+    let line = format!("echo list | gw send /south PRICES {RETAIN} --json");
+    let sent: Value = serde_json::from_str(&crate::inputs::assert_shell(new, &line, true, "")).unwrap();
+    end(new, "rollback", sent["message_id"].as_str().unwrap());
+    let line = format!("echo list | gw send /all PRICES {RETAIN}");
+    crate::inputs::assert_shell(old, &line, true, "");
+    wait_for_copies(old, 3);
     move_shop(&peers, "SHOP2");
-    assert_eq!(received(new, "SHOP2"), [""; 0]);
-    assert_eq!((standing(new, "SHOP2"), new.problems()), (Value::Null, String::new()));
-
-    move_shop(&peers, "SHOP1");
-    wait_until_named(new, &good, "SHOP1");
-    succeeds(new, "deliveries resend SHOP1", "again");
-    assert_eq!(received(new, "SHOP1"), ["good"]);
+    assert_eq!(received(new, "SHOP2"), ["list\n"]);
 }
 
 #[test]

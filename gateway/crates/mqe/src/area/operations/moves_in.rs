@@ -264,9 +264,8 @@ impl Area {
         self.messages.import_deliveries((&self.registry, device), deliveries, commit, batch);
         // A move is not a join. Only the members of a sharded gateway have the same versions, and know which it has had.
         if !self.messages.is_sharded() {
-            for current in Vec::from_iter(self.groups.current_for(device, &self.messages)) {
-                self.messages.skip_for_arrival(current, number);
-            }
+            let current = Vec::from_iter(self.groups.current_for(device, &self.messages));
+            self.messages.on_arrival_from_peer(&current, number);
         }
         if let Some(session) = session {
             self.sessions.import_session(number, session, commit);

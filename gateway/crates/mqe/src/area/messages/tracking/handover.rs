@@ -115,7 +115,7 @@ impl Tracking {
         ids
     }
 
-    /// Takes over a last confirmed copy, unless the device had confirmed it here.
+    /// Takes over a last confirmed copy, unless it is the device's last here too.
     fn import_confirmed(
         &mut self,
         new: NewRecord,
@@ -125,11 +125,7 @@ impl Tracking {
     ) {
         let slot = Slot::new(copy.number, &new.record);
         let identity = |record: &Record| (record.msg_id, record.put_time());
-        let is_same = |at: &CopyRef| {
-            self.records.get(at.record).map(identity) == Some(identity(&new.record))
-                && self.records.copy_at(*at).is_some_and(|own| own.state == CopyState::Delivered)
-        };
-        if self.records.replaceable.range(slot.copies(false)).any(|(_, at)| is_same(at)) {
+        if self.last_confirmed_in(slot).is_some_and(|(_, own)| identity(own) == identity(&new.record)) {
             return;
         }
 

@@ -93,7 +93,7 @@ impl Tracking {
     }
 
     /// Returns the last copy in a slot that its device has confirmed. A put by a slow clock can arrive last.
-    fn last_confirmed_in(&self, slot: Slot) -> Option<(CopyRef, &Record)> {
+    pub(super) fn last_confirmed_in(&self, slot: Slot) -> Option<(CopyRef, &Record)> {
         let copies = self.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
         let confirmed =
             copies.filter(|at| self.records.copy_at(*at).is_some_and(|it| it.state == CopyState::Delivered));
@@ -254,6 +254,7 @@ impl Messages {
             Some(Ending::Expired) => Some(Outcome::Expired),
             Some(_) => Some(Outcome::Cancelled),
             None if record.is_cancelled => Some(Outcome::Cancelled),
+            None if !to.is_held() && self.tracking.is_stopped_here(record) => Some(Outcome::Cancelled),
             None => self.is_outranked(to, (id, record)).then_some(Outcome::Replaced),
         }
     }
@@ -281,7 +282,7 @@ impl Messages {
             || record.has_late_id()
                 && !to.is_held()
                 && (self.tracking.holds_later(to.number, record)
-                    || self.tracking.is_unwanted_from_peer(record, to.number))
+                    || self.tracking.repeats_held(record, to.number))
     }
 
     /// Returns whether a stored message was cancelled or replaced.

@@ -274,6 +274,7 @@ impl Messages {
                 head.is_retained |= record.extras.as_ref().is_some_and(|extras| extras.is_retained);
                 head.sender = Some(*record.user.as_bytes());
                 head.subject = head.subject.or(Subject::of(record));
+                head.checksum = head.checksum.or(record.checksum());
             });
             let is_final = |head: Head| head.is_abandoned() || head.has_completed && !head.is_retained;
             let may_be_missed = || {
@@ -335,11 +336,12 @@ impl Messages {
     /// Makes a new record's message the current one, unless its version has been before or a newer one is.
     pub(super) fn make_current(&mut self, record: &mut Record) {
         let Some(version) = record.version().filter(|_| record.kept().is_some()) else { return };
-        let Tracking { kept: index, records, versions, put_times, .. } = &mut self.tracking;
+        let Tracking { kept: index, records, versions, put_times, is_sharded, .. } = &mut self.tracking;
         let mut current = index.current.iter().filter_map(|id| records.get(*id));
-        // A later message that is not retained has left nothing current.
+        // A later message that is not retained has left nothing current, unless it is a peer's.
         let has_ended_it = |other: &&Record| {
             other.has_subject_of(record)
+                && (other.origin == Origin::Local || *is_sharded)
                 && other.version().is_none()
                 && other.kept().is_none()
                 && other.put_time().compare(record.put_time()).is_gt()

@@ -144,7 +144,8 @@ impl Tracking {
             || follows_copying
             || record.totals.uncollected > 0
             || self.requests.has_any(record.msg_id);
-        let is_pinned = self.is_needed_by_spares((id, record), now_ms);
+        let is_pinned =
+            self.is_needed_by_spares((id, record), now_ms) || self.is_needed_for_comparison(record);
         let needs_list = record.has_keys_for_members(now_ms);
         // A postponed record stops counting, or others would be deleted in its place.
         self.retention.bytes -= self.records.take_retained_bytes(id);

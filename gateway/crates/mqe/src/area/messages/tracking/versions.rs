@@ -7,6 +7,7 @@ use mq_wire::MsgId;
 use serde::{Deserialize, Serialize};
 use store::Commit;
 
+use super::Checksum;
 use super::marks::{Bits, Caveat, Mark, Marks, Receipt, Reminders, Withheld, head_key};
 use super::rank::PutTime;
 use super::record::{Record, put_packed, read_msg_id, read_packed};
@@ -19,7 +20,7 @@ use crate::area::common::{DeviceNumber, Version};
 const UNUSED_MAX: usize = 200;
 /// The same, for those that explain why a device is behind. They do not count towards the first limit.
 const UNSETTLED_MAX: usize = 2_000;
-/// How long an unused version is kept if it has no devices to retry. A release of it may still be on its way.
+/// How long an unused version is kept if it has no devices to retry, and stops no copy from a peer. A release of it may still be on its way.
 const GRACE_MS: u64 = 3_600_000;
 /// The number of superseded versions of a group and key that can always count as missed. One put can end this many. An older one
 /// counts while it is the last that some device has missed.
@@ -74,6 +75,8 @@ pub(super) struct Head {
     pub(super) sender: Option<[u8; 12]>,
     /// `None` if it has no key.
     pub(super) subject: Option<Subject>,
+    /// `None` without a key, at a sharded gateway, or if version 0.1.14 has ended it.
+    pub(super) checksum: Option<Checksum>,
 }
 
 #[derive(Debug, Default)]
@@ -491,7 +494,8 @@ impl Versions {
         }
 
         let due_ms = |head: &Head| {
-            head.changed_ms + if head.is_rollout { retention_ms.max(GRACE_MS) } else { GRACE_MS }
+            head.changed_ms
+                + if head.is_rollout || head.is_cancelled { retention_ms.max(GRACE_MS) } else { GRACE_MS }
         };
         let mut unused = Vec::from_iter(self.unused.iter().map(|it| (due_ms(&self.heads[it]), *it)));
         unused.sort_unstable();

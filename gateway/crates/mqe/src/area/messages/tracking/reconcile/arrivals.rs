@@ -1,8 +1,10 @@
 //! Compares what a device brings from a peer with the versions here.
 //!
 //! An application puts a list once for each gateway, so the MsgIds and put times differ and only the data can show that it is the
-//! same. A move is not a join: the device is *assumed* to have the current versions, and `status` names it unless it has
-//! brought their data or a later message.
+//! same: the version here with that data is the message's *counterpart*. A move is not a join, so the device is *assumed* to
+//! have the current versions too, and `status` names it unless it has brought their data or a later message.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use store::Id;
@@ -12,7 +14,6 @@ use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt, Withheld};
-use crate::area::messages::tracking::rank::PutTime;
 use crate::area::messages::tracking::record::{CopyRef, CopyState, Origin, Record};
 use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::results::ResultState;
@@ -40,71 +41,94 @@ impl Tracking {
         self.versions.receipt(version, number) == Receipt::Again && self.mark(version, number) == Mark::Served
     }
 
+    /// Returns whether a message has come from a peer.
+    fn is_brought(&self, record: &Record) -> bool {
+        record.origin != Origin::Local && !self.is_sharded
+    }
+
     /// Returns whether a message has come from a peer, and has the data of a version.
-    fn has_brought_data_of(&self, record: &Record, version: Version) -> bool {
-        let own = || self.releases_of(version).find_map(|id| self.records.get(id)?.checksum());
-        record.origin != Origin::Local && record.checksum().is_some_and(|checksum| own() == Some(checksum))
+    pub(super) fn has_brought_data_of(&self, record: &Record, head: Head) -> bool {
+        self.is_brought(record) && head.checksum.is_some() && record.checksum() == head.checksum
     }
 
     /// Returns whether a message has come from a peer, and has failed at a device.
     pub(super) fn has_brought_failure(&self, record: &Record, number: DeviceNumber) -> bool {
         let result = || self.reporting_copies(number, record.msg_id).next()?.1.result.state();
-        record.origin != Origin::Local && result().is_some_and(ResultState::is_failure)
+        self.is_brought(record) && result().is_some_and(ResultState::is_failure)
     }
 
-    /// Returns whether a message has come from a peer, and has the data of a version that was rolled back here, and of none in use.
-    fn has_brought_recalled(&self, record: &Record) -> bool {
-        let same = || {
-            let with_key = self.versions.with_key(Slot::new(DeviceNumber::NONE, record).key());
-            with_key.filter(|it| self.has_brought_data_of(record, *it)).filter_map(|it| self.versions.get(it))
+    /// Returns the version here with the group, key and data of a message from a peer: one in use, or else the latest.
+    fn counterpart(&self, record: &Record) -> Option<(Version, Head)> {
+        if !self.is_brought(record) {
+            return None;
+        }
+        let with_key = self.versions.with_key(Slot::new(DeviceNumber::NONE, record).key());
+        let heads = with_key.filter_map(|version| Some((version, self.versions.get(version)?)));
+        let is_same = |(_, head): &(Version, Head)| {
+            self.has_brought_data_of(record, *head)
+                && head.subject.is_some_and(|it| it.address == record.address)
         };
-        record.origin != Origin::Local && same().any(|head| head.is_recalled) && !same().any(Head::is_in_use)
+        heads.filter(is_same).max_by_key(|(_, head)| head.is_in_use())
     }
 
-    /// Returns whether a device that has a message does not need the version that was put at a time.
-    pub(super) fn is_as_good_as(&self, record: &Record, version: Option<Version>, put_time: PutTime) -> bool {
-        record.put_time().compare(put_time).is_ge() && !self.has_brought_recalled(record)
-            || version.is_some_and(|version| self.has_brought_data_of(record, version))
+    /// Returns the counterpart of the last message with a key that a device has confirmed.
+    pub(super) fn held_counterpart(&self, key: Key, number: DeviceNumber) -> Option<(Version, Head)> {
+        self.counterpart(self.last_confirmed_in(Slot::with_key(number, key))?.1)
     }
 
-    /// Returns whether a copy from a peer was rolled back here, or is forwarded to a device that has had its data here.
-    pub(super) fn is_unwanted_from_peer(&self, record: &Record, number: DeviceNumber) -> bool {
+    /// Returns whether a copy from a peer must not be sent, because its counterpart is stopped. A halted rollout that is retained
+    /// makes a copy of its own if it continues.
+    pub(super) fn is_stopped_here(&self, record: &Record) -> bool {
+        self.counterpart(record).is_some_and(|(_, head)| {
+            head.is_cancelled || head.is_stopped_as_bad() && (head.is_retained || !head.is_running)
+        })
+    }
+
+    /// Returns whether a forwarded copy repeats the version that its device has had from this gateway.
+    pub(super) fn repeats_held(&self, record: &Record, number: DeviceNumber) -> bool {
         let held = || self.versions.held(Slot::new(number, record).key(), number);
-        self.has_brought_recalled(record)
-            || record.origin == Origin::Forwarded
-                && held().is_some_and(|(version, _)| self.has_brought_data_of(record, version))
+        record.origin == Origin::Forwarded
+            && held().is_some_and(|(_, head)| self.has_brought_data_of(record, head))
     }
 
-    /// Keeps the results of the comparison in the receipts, if a record from a peer is about to be deleted.
-    pub(super) fn keep_comparisons(&mut self, id: Id) {
-        if self.records.get(id).is_some_and(|record| record.origin != Origin::Local) {
-            for (at, ..) in Vec::from_iter(self.records.all_copies(CopyRef::all_in(id))) {
-                self.keep_comparison(at);
-            }
-        }
+    /// Returns whether a record from a peer is still needed to tell what a device has.
+    pub(in crate::area::messages::tracking) fn is_needed_for_comparison(&self, record: &Record) -> bool {
+        self.is_brought(record)
+            && record.totals.replaceable > 0
+            && self.versions.in_use_with(Slot::new(DeviceNumber::NONE, record).key(), false).next().is_some()
     }
 
-    fn keep_comparison(&mut self, at: CopyRef) {
-        let Some((record, copy)) = self.records.get(at.record).zip(self.records.copy_at(at)) else { return };
-        let number = copy.number;
-        let slot = Slot::new(number, record);
-        if self.last_confirmed_in(slot).is_none_or(|(last, _)| last != at)
-            || self.has_brought_failure(record, number)
+    /// Lets a device's last confirmed message stand for its turn in the counterpart, which then sends it no copy, or takes the
+    /// message back if it is rolled back.
+    pub(super) fn assume_counterpart(&mut self, key: Key, number: DeviceNumber) {
+        let Some((version, head)) = self.held_counterpart(key, number) else { return };
+        if head.is_running
+            && self.mark(version, number) == Mark::Unserved
+            && !self.is_counted(version, number)
         {
-            return;
+            self.versions.change_reminders(version, number, |it| it.is_uncounted = true);
         }
+        if self.mark(version, number) != Mark::Failed {
+            self.versions.set_mark(version, number, Mark::Served);
+        }
+        self.versions.set_receipt_unless_held(version, number, Receipt::Again);
+        if head.is_recalled {
+            self.versions.set_held(key, number, Some(version));
+            self.forget_finished_brought(key, number);
+            self.take_back_if_recalled(version, number);
+        }
+    }
 
-        let in_use = self.versions.in_use_with(slot.key(), false);
-        let is_settled = |(version, head): &(Version, Head)| {
-            self.is_assumed(*version, number) && self.is_as_good_as(record, Some(*version), head.put_time())
+    /// Lets a device's finished copies from a peer outrank nothing.
+    fn forget_finished_brought(&mut self, key: Key, number: DeviceNumber) {
+        let slot = Slot::with_key(number, key);
+        let is_finished = |at: &CopyRef| {
+            self.records.get(at.record).is_some_and(|record| self.is_brought(record))
+                && self.records.copy_at(*at).is_some_and(|copy| !copy.state.is_pending())
         };
-        let settled = in_use.filter(is_settled).map(|(it, _)| (it, self.has_brought_data_of(record, it)));
-        for (version, has_its_data) in Vec::from_iter(settled) {
-            if has_its_data {
-                self.versions.set_held(slot.key(), number, Some(version));
-            } else {
-                self.versions.set_receipt(version, number, Receipt::None);
-            }
+        let copies = self.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
+        for at in Vec::from_iter(copies.filter(is_finished)) {
+            self.records.forget_replaceable(slot, at);
         }
     }
 
@@ -149,24 +173,37 @@ impl Tracking {
 }
 
 impl Messages {
-    /// Gives the records of a kept version the checksum of its message.
+    /// Gives a kept version and its records the checksum of its message.
     pub(crate) fn add_checksum(&mut self, id: Id, message: &DeviceMessage) {
         let tracking = &mut self.tracking;
         let checksum = Some(Checksum::of(message));
-        let version = tracking.records.get(id).and_then(Record::version);
-        for record in Vec::from_iter(version.into_iter().flat_map(|it| tracking.releases_of(it))) {
-            tracking.records.change_extras(record, |extras| extras.checksum = checksum);
-        }
         tracking.kept.without_checksum.remove(&id);
+        tracking.records.change_extras(id, |extras| extras.checksum = checksum);
+        let Some(version) = tracking.records.get(id).and_then(Record::version) else { return };
+        for release in Vec::from_iter(tracking.releases_of(version)) {
+            tracking.records.change_extras(release, |extras| extras.checksum = checksum);
+        }
+        if let Some(head) = tracking.versions.get(version) {
+            tracking.versions.update(version, head.msg_id, head.changed_ms, |head| head.checksum = checksum);
+        }
     }
 
-    /// Records that a device from a peer gets no copy of a current message.
-    pub(crate) fn skip_for_arrival(&mut self, current: Id, number: DeviceNumber) {
-        let Some((version, _)) = self.tracking.selection(current) else { return };
-        if matches!(self.tracking.mark(version, number), Mark::Unserved | Mark::Owed) {
-            self.tracking.versions.set_mark(version, number, Mark::Served);
-            self.tracking.versions.set_receipt_unless_held(version, number, Receipt::Again);
-            self.tracking.versions.set_withheld(version, number, Withheld::No);
+    /// Records that a device from a peer gets no copy of its current messages, nor of the lists that it has brought.
+    pub(crate) fn on_arrival_from_peer(&mut self, current: &[Id], number: DeviceNumber) {
+        let tracking = &mut self.tracking;
+        for id in current {
+            if let Some((version, _)) = tracking.selection(*id)
+                && matches!(tracking.mark(version, number), Mark::Unserved | Mark::Owed)
+            {
+                tracking.versions.set_mark(version, number, Mark::Served);
+                tracking.versions.set_receipt_unless_held(version, number, Receipt::Again);
+                tracking.versions.set_withheld(version, number, Withheld::No);
+            }
+        }
+
+        let slots = tracking.records.replaceable.range(Slot::all_of(number));
+        for key in BTreeSet::from_iter(slots.map(|(slot, _)| slot.key())) {
+            tracking.assume_counterpart(key, number);
         }
     }
 }

@@ -81,6 +81,13 @@ impl Tracking {
         }
     }
 
+    /// Returns whether a device is assumed to have a version, and is not known to have brought another that is in use.
+    pub(super) fn may_have_brought(&self, version: Version, number: DeviceNumber) -> bool {
+        let held = || self.held_counterpart(self.versions.get(version)?.subject?.key, number);
+        self.is_assumed(version, number)
+            && held().is_none_or(|(held, head)| held == version || !head.is_in_use())
+    }
+
     fn take_back(&mut self, version: Version, subject: Subject, number: DeviceNumber) {
         self.void(version, number);
         self.uncover_passed_over(subject, number);
@@ -148,7 +155,7 @@ impl Messages {
                 self.tracking.take_back_if_recalled(version, number);
             }
             let arrivals = self.tracking.versions.devices_with(version, Receipt::Again);
-            for number in Vec::from_iter(arrivals.filter(|it| self.tracking.is_assumed(version, *it))) {
+            for number in Vec::from_iter(arrivals.filter(|it| self.tracking.may_have_brought(version, *it))) {
                 if let Some(device) = registry.get(number).filter(|device| device.belongs_here()) {
                     self.take_back_from_arrival(version, device, tx);
                 }
@@ -159,6 +166,10 @@ impl Messages {
     /// Treats what a device has brought from a peer as the version that it was assumed to have.
     fn take_back_from_arrival(&mut self, version: Version, device: &Recipient, tx: &mut Transaction) {
         let Some(subject) = self.tracking.versions.get(version).and_then(|head| head.subject) else { return };
+        if self.tracking.held_counterpart(subject.key, device.number).is_some_and(|(held, _)| held == version)
+        {
+            self.tracking.versions.set_held(subject.key, device.number, Some(version));
+        }
         let slot = Slot::with_key(device.number, subject.key);
         let records = &self.tracking.records;
         let copies = records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);

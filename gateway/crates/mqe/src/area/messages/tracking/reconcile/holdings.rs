@@ -24,6 +24,7 @@ impl Tracking {
     pub(crate) fn on_delivered(&mut self, id: Id, number: DeviceNumber) {
         let Some(record) = self.records.get(id).filter(|record| record.key.is_some()) else { return };
         let version = record.version();
+        let has_checksum = record.checksum().is_some();
         let slot = Slot::new(number, record);
         let key = slot.key();
         let is_superseded = |at: &CopyRef| {
@@ -42,6 +43,8 @@ impl Tracking {
         self.versions.set_held(key, number, version);
         if let Some(version) = version {
             self.take_back_if_recalled(version, number);
+        } else if has_checksum {
+            self.assume_counterpart(key, number);
         }
     }
 
@@ -76,7 +79,7 @@ impl Tracking {
             _ => false,
         };
         let is_unreleased = record.extras.as_ref().is_some_and(|extras| extras.unreleased.is_some());
-        if !is_lost || is_unreleased || self.is_unwanted_from_peer(record, number) {
+        if !is_lost || is_unreleased || self.repeats_held(record, number) {
             return;
         }
         let slot = Slot::new(number, record);
@@ -113,7 +116,11 @@ impl Tracking {
                 }
         };
         let owable = self.versions.owable_with(Slot::new(number, record).key(), any_key);
-        let receipt = if state == CopyState::Delivered { Receipt::None } else { Receipt::Stopped };
+        let receipt = match state {
+            CopyState::Delivered => Receipt::None,
+            CopyState::Moved if !self.is_sharded => Receipt::Again,
+            _ => Receipt::Stopped,
+        };
         let can_be_rolled_back = record.version().is_some();
         for (version, head) in Vec::from_iter(owable.filter(is_covered)) {
             // A rollback gives a device the versions that have been current in any case.
@@ -144,7 +151,6 @@ impl Tracking {
         for at in Vec::from_iter(latest.map(|(at, ..)| at)) {
             self.cover_older(at, any_key);
         }
-        self.keep_comparisons(id);
     }
 
     /// Lets a device have new copies of the versions that matched none of its subscriptions.

@@ -126,7 +126,7 @@ impl Tracking {
             for device in registry.iter().filter(|device| device.belongs_here()) {
                 let held = self.versions.held(key, device.number);
                 let holds_it = held.is_some_and(|(held, _)| held == version)
-                    || self.is_assumed(version, device.number)
+                    || self.may_have_brought(version, device.number)
                     || self.versions.is_in_doubt(version, device.number)
                     || in_doubt.contains(&device.number.0);
                 let others = self.versions.in_use_with(key, false).filter(|(other, it)| {
@@ -191,8 +191,10 @@ impl Tracking {
                 .filter(move |(_, at)| self.records.copy_at(*at).is_some_and(|it| is_selected(it.state)));
             selected.filter_map(|(_, at)| Some((*at, self.records.get(at.record)?)))
         };
-        let is_recent =
-            |record: &&Record| self.is_as_good_as(record, wanted.map(|(version, _)| version), since);
+        let is_recent = |record: &&Record| {
+            record.put_time().compare(since).is_ge()
+                || wanted.is_some_and(|(_, head)| self.has_brought_data_of(record, head))
+        };
         let confirmed = self.last_confirmed_in(Slot::with_key(number, key)).map(|(_, record)| record);
         let in_use = self.versions.in_use_with(key, false).map(|(_, head)| head);
         let mut standing = VersionStanding {
@@ -211,7 +213,8 @@ impl Tracking {
             self.versions.mark(*version, number) != Mark::Unserved && head.put_time().compare(since).is_ge()
         });
         let pending = copies(CopyState::is_pending).max_by_key(|(_, record)| record.put_time());
-        if let Some((at, record)) = pending.filter(|(_, it)| is_recent(it) && !it.is_cancelled) {
+        let will_be_sent = |record: &Record| !record.is_cancelled && !self.is_stopped_here(record);
+        if let Some((at, record)) = pending.filter(|(_, it)| is_recent(it) && will_be_sent(it)) {
             standing.wanted = Some(record.msg_id);
             standing.difference =
                 Some(if self.is_starved(at) { Difference::Starved } else { Difference::Waiting });
