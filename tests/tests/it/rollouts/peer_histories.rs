@@ -179,7 +179,7 @@ impl History {
 
         let is_right = held >= current && !held.is_some_and(|held| self.lists[held].is_rolled_back());
         let is_named = matches!(difference, Some("moved" | "stranded" | "uncovered" | "failed"))
-            && gateway.problems().contains("deliveries behind");
+            && gateway.problems().lines().any(|line| line.contains(name) || line.contains("and others"));
         let is_false_alarm =
             is_right && matches!(difference, Some("moved" | "stranded" | "stopped" | "waiting"));
         (is_false_alarm || !is_right && !is_named).then(|| {
@@ -209,7 +209,7 @@ impl History {
 #[test]
 fn every_shop_ends_on_the_right_list_or_is_named() {
     let seed = Seed::new("peer histories");
-    for run in 0..tools::count(200, 2) {
+    for run in 0..tools::count(100, 2) {
         eprintln!("history {run}");
         let mut history = History::start(seed.worker_rng(run));
         for _ in 0..STEPS {

@@ -320,6 +320,51 @@ fn list_that_was_rolled_back_for_another_group_still_arrives() {
 }
 
 #[test]
+fn shop_that_returns_with_a_list_which_the_peer_could_not_take_back_is_named() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    let good = put_at_peer(old, "good", 3);
+    assert_eq!(received(old, "SHOP2"), ["good"]);
+    move_shop(&peers, "SHOP2");
+    let bad = put_at_peer(new, "bad", 2);
+    assert_eq!(received(new, "SHOP2"), ["bad"]);
+    end(new, "rollback", &bad);
+    peers.move_device(1, "SHOP2 --to GATE1").assert_success();
+    assert_eq!(standing(old, "SHOP2"), json!(["SHOP2", bad, good, "moved"]));
+}
+
+#[test]
+fn rollout_does_not_repeat_a_list_that_was_unconfirmed_when_its_wave_came() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    put_at_peer(old, "list", 3);
+    let id = put_with_options_at_peer(new, "PRICES", "list", &format!("{RETAIN} {ONE_WAVE}"), 1);
+    move_shop(&peers, "SHOP2");
+    let next = http::call(new, "GET /v1/devices/SHOP2/messages/next", &[], "");
+    assert_eq!(received(new, "SHOP9"), ["list"]);
+    wait_for_report(new, &id, "/copies", 2);
+    http::call(new, &format!("DELETE /v1/devices/SHOP2/messages/{}", next.header("mq-uid")), &[], "");
+    assert_eq!((received(new, "SHOP2"), standing(new, "SHOP2")), (Vec::new(), Value::Null));
+
+    end(new, "rollback", &id);
+    assert_eq!(standing(new, "SHOP2")[3], "stranded");
+}
+
+#[test]
+fn rollback_sends_nothing_to_a_shop_that_has_returned_with_the_good_list() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    put_at_peer(old, "good", 3);
+    assert_eq!(received(old, "SHOP2"), ["good"]);
+    move_shop(&peers, "SHOP2");
+    put_at_peer(new, "bad", 2);
+    let bad = put_at_peer(old, "bad", 2);
+    peers.move_device(1, "SHOP2 --to GATE1").assert_success();
+    end(old, "rollback", &bad);
+    assert_eq!((received(old, "SHOP2"), standing(old, "SHOP2")), (Vec::new(), Value::Null));
+}
+
+#[test]
 fn second_halt_stops_a_copy_that_waits_to_be_forwarded() {
     let mut peers = start_peers();
     let id = halt(&peers.gateways[0], "list");

@@ -23,6 +23,8 @@ const AWAITED_MAX: usize = 1_000;
 const SETTLED_MAX: usize = 16;
 /// The maximum number of keys without a version whose last confirmed message moves, so that no older one follows it.
 const CONFIRMED_MAX: usize = 100;
+/// A put time before all others. 0 would mean that the time is unknown.
+const EARLIEST_PUT: u64 = 1;
 /// The bits that follow those of a mark. Version 0.1.14 ignores them, and sets none.
 const RECEIPT_SHIFT: u32 = 2;
 const HAS_RECEIPT: u8 = 1 << 4;
@@ -115,6 +117,17 @@ impl Tracking {
         ids
     }
 
+    /// Returns the record in which one of those moves. Its result, if it has one, moves separately.
+    fn confirmed_record(&self, record: &Record, number: DeviceNumber) -> Record {
+        let extras = Extras { is_summarized: true, checksum: record.checksum(), ..Extras::default() };
+        if record.version().is_some_and(|it| matches!(self.mark(it, number), Mark::Unserved | Mark::Owed)) {
+            // The device is to give this version up, so it must outrank nothing.
+            return Record { put_at: EARLIEST_PUT, ..imported(record, extras) };
+        }
+        let Extras { counts_as_put, put_before_schedule, .. } = record.put_time_extras();
+        imported(record, Extras { counts_as_put, put_before_schedule, ..extras })
+    }
+
     /// Takes over a last confirmed copy, unless it is the device's last here too.
     fn import_confirmed(
         &mut self,
@@ -125,7 +138,9 @@ impl Tracking {
     ) {
         let slot = Slot::new(copy.number, &new.record);
         let identity = |record: &Record| (record.msg_id, record.put_time());
-        if self.last_confirmed_in(slot).is_some_and(|(_, own)| identity(own) == identity(&new.record)) {
+        // The copy of a version would not show that the device still had it when it returned.
+        let is_same = |own: &Record| own.version().is_none() && identity(own) == identity(&new.record);
+        if self.last_confirmed_in(slot).is_some_and(|(_, own)| is_same(own)) {
             return;
         }
 
@@ -208,10 +223,7 @@ impl Messages {
             }
         }
         for record in tracking.last_confirmed(number).into_iter().filter_map(|id| tracking.records.get(id)) {
-            // Its result, if it has one, moves separately.
-            let extras =
-                Extras { is_summarized: true, checksum: record.checksum(), ..record.put_time_extras() };
-            let moving = NewRecord::new(imported(record, extras), Bytes::new());
+            let moving = NewRecord::new(tracking.confirmed_record(record, number), Bytes::new());
             out.put_u8(UNCOUNTED_RESULT);
             out.put_u32(StoredResult::NONE.0);
             write_moving_record(&moving, &mut out);

@@ -38,7 +38,8 @@ impl Record {
 impl Tracking {
     /// Returns whether a device has come from a peer, and has had no message with a version's key here since.
     pub(super) fn is_assumed(&self, version: Version, number: DeviceNumber) -> bool {
-        self.versions.receipt(version, number) == Receipt::Again && self.mark(version, number) == Mark::Served
+        self.versions.receipt(version, number) == Receipt::Again
+            && matches!(self.mark(version, number), Mark::Served | Mark::Failed)
     }
 
     /// Returns whether a message has come from a peer.
@@ -72,8 +73,20 @@ impl Tracking {
     }
 
     /// Returns the counterpart of the last message with a key that a device has confirmed.
-    pub(super) fn held_counterpart(&self, key: Key, number: DeviceNumber) -> Option<(Version, Head)> {
+    fn held_counterpart(&self, key: Key, number: DeviceNumber) -> Option<(Version, Head)> {
         self.counterpart(self.last_confirmed_in(Slot::with_key(number, key))?.1)
+    }
+
+    /// Returns whether a device is known to have brought a version.
+    pub(super) fn has_brought(&self, version: Version, number: DeviceNumber) -> bool {
+        let held = || self.held_counterpart(self.versions.get(version)?.subject?.key, number);
+        self.is_assumed(version, number) && held().is_some_and(|(held, _)| held == version)
+    }
+
+    /// Returns whether a device is assumed to have a version, and is not known to have brought another.
+    pub(super) fn may_have_brought(&self, version: Version, number: DeviceNumber) -> bool {
+        let held = || self.held_counterpart(self.versions.get(version)?.subject?.key, number);
+        self.is_assumed(version, number) && held().is_none_or(|(held, _)| held == version)
     }
 
     /// Returns whether a copy from a peer must not be sent, because its counterpart is stopped. A halted rollout that is retained
@@ -84,8 +97,11 @@ impl Tracking {
         })
     }
 
-    /// Returns whether a forwarded copy repeats the version that its device has had from this gateway.
+    /// Returns whether a device has had a message's data from the other of two peers.
     pub(super) fn repeats_held(&self, record: &Record, number: DeviceNumber) -> bool {
+        if let Some(version) = record.version() {
+            return !record.is_retry() && self.has_brought(version, number);
+        }
         let held = || self.versions.held(Slot::new(number, record).key(), number);
         record.origin == Origin::Forwarded
             && held().is_some_and(|(_, head)| self.has_brought_data_of(record, head))
@@ -114,22 +130,23 @@ impl Tracking {
         self.versions.set_receipt_unless_held(version, number, Receipt::Again);
         if head.is_recalled {
             self.versions.set_held(key, number, Some(version));
-            self.forget_finished_brought(key, number);
+            for at in self.copies_of_moves(key, number) {
+                if self.records.copy_at(at).is_some_and(|copy| !copy.state.is_pending()) {
+                    self.records.forget_replaceable(Slot::with_key(number, key), at);
+                }
+            }
             self.take_back_if_recalled(version, number);
         }
     }
 
-    /// Lets a device's finished copies from a peer outrank nothing.
-    fn forget_finished_brought(&mut self, key: Key, number: DeviceNumber) {
-        let slot = Slot::with_key(number, key);
-        let is_finished = |at: &CopyRef| {
+    /// Returns a device's latest copies with a key that have come from a peer or gone to one. A rollback overrules them.
+    pub(super) fn copies_of_moves(&self, key: Key, number: DeviceNumber) -> Vec<CopyRef> {
+        let has_moved = |at: &CopyRef| {
             self.records.get(at.record).is_some_and(|record| self.is_brought(record))
-                && self.records.copy_at(*at).is_some_and(|copy| !copy.state.is_pending())
+                || self.records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Moved)
         };
-        let copies = self.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
-        for at in Vec::from_iter(copies.filter(is_finished)) {
-            self.records.forget_replaceable(slot, at);
-        }
+        let copies = self.records.replaceable.range(Slot::with_key(number, key).copies(false));
+        copies.map(|(_, at)| *at).filter(has_moved).collect()
     }
 
     /// Records that a device's version is unknown, because it gets or has got one at a peer.
@@ -155,15 +172,13 @@ impl Tracking {
         }
     }
 
-    /// Iterates over a record of each version that a device holds and is not about to give up.
+    /// Iterates over a record of each version that a device holds.
     pub(in crate::area::messages::tracking) fn held_releases(
         &self,
         number: DeviceNumber,
     ) -> impl Iterator<Item = Id> {
         let held = self.versions.keys().filter_map(move |key| self.versions.held(key, number));
-        let standing =
-            held.filter(move |(it, _)| matches!(self.mark(*it, number), Mark::Served | Mark::Failed));
-        standing.filter_map(|(version, _)| self.releases_of(version).next())
+        held.filter_map(|(version, _)| self.releases_of(version).next())
     }
 
     /// Iterates over the kept versions without a checksum, which version 0.1.14 does not store.

@@ -11,7 +11,7 @@ use crate::area::messages::Messages;
 use crate::area::messages::outcome::Outcome;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Caveat, Mark, Receipt};
-use crate::area::messages::tracking::record::{CopyRef, FIRST_ID, Origin, Record};
+use crate::area::messages::tracking::record::{CopyRef, FIRST_ID, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::versions::{Head, Subject};
 use crate::area::messages::transaction::Transaction;
@@ -81,18 +81,15 @@ impl Tracking {
         }
     }
 
-    /// Returns whether a device is assumed to have a version, and is not known to have brought another that is in use.
-    pub(super) fn may_have_brought(&self, version: Version, number: DeviceNumber) -> bool {
-        let held = || self.held_counterpart(self.versions.get(version)?.subject?.key, number);
-        self.is_assumed(version, number)
-            && held().is_none_or(|(held, head)| held == version || !head.is_in_use())
-    }
-
     fn take_back(&mut self, version: Version, subject: Subject, number: DeviceNumber) {
         self.void(version, number);
         self.uncover_passed_over(subject, number);
         let in_use = self.versions.in_use_with(subject.key, false);
         for (older, head) in Vec::from_iter(in_use.filter(|(_, it)| it.put_time() <= subject.put_time)) {
+            // A device that has been at a peer can be taken back twice.
+            if self.pending_records(number).any(|record| record.version() == Some(older)) {
+                continue;
+            }
             if head.is_current || head.is_previous {
                 self.void(older, number);
             } else if self.versions.mark(older, number) != Mark::Unserved {
@@ -166,17 +163,12 @@ impl Messages {
     /// Treats what a device has brought from a peer as the version that it was assumed to have.
     fn take_back_from_arrival(&mut self, version: Version, device: &Recipient, tx: &mut Transaction) {
         let Some(subject) = self.tracking.versions.get(version).and_then(|head| head.subject) else { return };
-        if self.tracking.held_counterpart(subject.key, device.number).is_some_and(|(held, _)| held == version)
-        {
+        if self.tracking.has_brought(version, device.number) {
             self.tracking.versions.set_held(subject.key, device.number, Some(version));
         }
-        let slot = Slot::with_key(device.number, subject.key);
-        let records = &self.tracking.records;
-        let copies = records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
-        let brought = copies.filter(|at| records.get(at.record).is_some_and(|it| it.origin != Origin::Local));
-        for at in Vec::from_iter(brought) {
+        for at in self.tracking.copies_of_moves(subject.key, device.number) {
             self.withdraw_copy(device, at, Outcome::Replaced, tx);
-            self.tracking.records.forget_replaceable(slot, at);
+            self.tracking.records.forget_replaceable(Slot::with_key(device.number, subject.key), at);
         }
         self.tracking.take_back(version, subject, device.number);
     }
@@ -219,7 +211,9 @@ impl Messages {
     pub(crate) fn repeatable_rollouts(&self, to: &Recipient) -> Vec<(MsgId, Version)> {
         let versions = &self.tracking.versions;
         let has_had_turn = |(_, version): &(MsgId, Version)| {
-            matches!(versions.receipt(*version, to.number), Receipt::Held | Receipt::Stopped)
+            let is_received =
+                matches!(versions.receipt(*version, to.number), Receipt::Held | Receipt::Stopped);
+            (is_received || self.tracking.is_assumed(*version, to.number))
                 && versions.get(*version).is_some_and(|it| it.is_retained)
         };
         versions.running().filter(has_had_turn).collect()

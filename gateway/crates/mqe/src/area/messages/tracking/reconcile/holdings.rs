@@ -60,7 +60,10 @@ impl Tracking {
         let Some((version, head)) = record.version().zip(self.head_of(record)) else { return };
         let is_lost = matches!(outcome, Outcome::Replaced | Outcome::Expired | Outcome::Displaced);
         let is_owed = head.is_in_use() && is_lost && (head.is_retained || head.subject.is_some());
-        if is_owed && self.versions.mark(version, number) != Mark::Failed {
+        if is_owed
+            && self.versions.mark(version, number) != Mark::Failed
+            && !self.has_brought(version, number)
+        {
             self.versions.set_mark(version, number, Mark::Owed);
         }
     }

@@ -8,7 +8,7 @@ use crate::DeviceName;
 use crate::area::common::Version;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt};
-use crate::area::messages::tracking::record::{CopyState, FIRST_ID, Record};
+use crate::area::messages::tracking::record::{CopyRef, CopyState, FIRST_ID, Record};
 use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::{Head, Subject};
 use crate::area::registry::{Recipient, Registry};
@@ -233,10 +233,13 @@ impl Tracking {
                 standing.wanted = standing.has;
             }
         } else if let Some((version, head)) = wanted {
-            let is_refused = copies(|_| true).any(|(at, record)| {
+            let is_covering = |(at, record): (CopyRef, &Record)| {
                 record.put_time().compare(since).is_gt()
                     && self.records.copy_at(at).is_some_and(|it| self.covers(record, it.state))
-            });
+            };
+            let is_refused = copies(|_| true).any(is_covering);
+            let has_gone_to_peer =
+                !self.is_sharded && copies(|state| state == CopyState::Moved).any(is_covering);
             standing.difference =
                 match (self.versions.mark(version, number), self.versions.receipt(version, number)) {
                     _ if self.held_record(head.msg_id, device.name).is_some() => Some(Difference::Waiting),
@@ -245,6 +248,7 @@ impl Tracking {
                         Some(Difference::Starved)
                     }
                     (Mark::Owed, _) if !is_refused => Some(Difference::Dropped),
+                    (Mark::Owed, _) if has_gone_to_peer => Some(Difference::Moved),
                     (Mark::Owed, _) | (_, Receipt::Stopped) => Some(Difference::Stopped),
                     (_, Receipt::Again) => Some(Difference::Moved),
                     // Otherwise it has had a later message whose record is gone.
