@@ -72,7 +72,7 @@ impl ScheduledBacklog {
         self.messages.iter().filter_map(|scheduled| stores.area.scheduled_view(scheduled.id))
     }
 
-    /// Says which scheduled messages a move leaves behind.
+    /// Says which scheduled messages and waves a move leaves behind.
     pub(super) fn describe_move(&self, area: &Area) -> Vec<String> {
         let device = &self.device;
         let mut lines = Vec::new();
@@ -85,9 +85,19 @@ impl ScheduledBacklog {
             ));
         }
 
-        let is_member =
-            |it: &Scheduled| area.group(&it.address).is_some_and(|group| area.is_member(&group, device));
-        let missed = area.scheduled_for_groups().filter(is_member).count();
+        let is_member = |address| area.group(&address).is_some_and(|group| area.is_member(&group, device));
+        let unfinished = area.rollouts().filter(|(_, rollout)| rollout.ending().is_none());
+        let rollouts =
+            unfinished.filter_map(|(id, _)| area.kept_message(id)).filter(|it| is_member(it.address)).count();
+        if rollouts > 0 {
+            lines.push(format!(
+                "it leaves {}: it gets no further wave from this gateway, and its failure would pause nothing; \
+                 see `deliveries list`",
+                human::count(rollouts, "unfinished rollout")
+            ));
+        }
+
+        let missed = area.scheduled_for_groups().filter(|it| is_member(it.address)).count();
         if missed > 0 {
             lines.push(format!(
                 "it will miss {} to its groups, which the new gateway needs too: see \

@@ -6,6 +6,7 @@ use super::rollback::behind;
 use super::versions::{put_at_peer, put_with_options_at_peer, received};
 use super::*;
 
+const KEY: &str = "--property mqe_replace=list";
 const SHORT_RETENTION: &str = "[devices]\ndelivery_record_seconds = 2\n";
 
 /// Starts two peers. The first has SHOP1 to SHOP3, and the second SHOP9.
@@ -282,10 +283,10 @@ fn rollback_at_the_peer_returns_only_the_shops_with_the_bad_list_whenever_they_a
 
 #[test]
 fn list_that_is_stopped_at_the_peer_does_not_reach_an_arriving_shop_until_it_resumes() {
-    for ending in ["resume", "cancel"] {
+    for (ending, key) in [("resume", RETAIN), ("resume", KEY), ("cancel", RETAIN)] {
         let peers = start_peers();
         let [old, new] = &peers.gateways;
-        let options = format!("{ONE_WAVE} {RESULT} {RETAIN}");
+        let options = format!("{ONE_WAVE} {RESULT} {key}");
         let id = put_with_options_at_peer(new, "PRICES", "list", &options, 1);
         start_rollout(old, "list");
         answer(new, "SHOP9", &id, "failed");
@@ -295,7 +296,7 @@ fn list_that_is_stopped_at_the_peer_does_not_reach_an_arriving_shop_until_it_res
 
         if ending == "resume" {
             succeeds(new, &format!("deliveries resume {id}"), "");
-            wait_for_report(new, &id, "/is_current", true);
+            wait_for_report(new, &id, "/rollout/state", "completed");
             assert_eq!(["SHOP1", "SHOP2"].map(|shop| wait_for_list(new, shop)), [["list"], ["list"]]);
         } else {
             end(new, "cancel", &id);
@@ -362,6 +363,79 @@ fn rollback_sends_nothing_to_a_shop_that_has_returned_with_the_good_list() {
     peers.move_device(1, "SHOP2 --to GATE1").assert_success();
     end(old, "rollback", &bad);
     assert_eq!((received(old, "SHOP2"), standing(old, "SHOP2")), (Vec::new(), Value::Null));
+}
+
+/// Puts a current list at both gateways, before any shop has moved. Returns its MsgIds.
+fn put_at_both(peers: &Peers, text: &str) -> [String; 2] {
+    [(0, 3), (1, 1)].map(|(index, copies)| put_at_peer(&peers.gateways[index], text, copies))
+}
+
+#[test]
+fn rollback_at_the_peer_leaves_the_later_messages_that_a_shop_has_brought() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    put_at_both(&peers, "good");
+    let [_, bad] = put_at_both(&peers, "bad");
+    assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(old, shop)), [["bad"], ["bad"]]);
+    for shop in ["SHOP2", "SHOP3"] {
+        let line = format!("echo -n special | gw send {shop} PRICES {KEY}");
+        crate::inputs::assert_shell(old, &line, true, "");
+    }
+    assert_eq!(received(old, "SHOP3"), ["special"]);
+    move_shop(&peers, "SHOP2 SHOP3");
+    put_at_peer(old, "correction", 1);
+    move_shop(&peers, "SHOP1");
+    let options = format!("{RETAIN} --property mqe_waves=first,100%");
+    succeeds(new, "groups add first SHOP9", "");
+    put_with_options_at_peer(new, "PRICES", "correction", &options, 1);
+
+    end(new, "rollback", &bad);
+    let texts = ["SHOP1", "SHOP2", "SHOP3"].map(|shop| received(new, shop).concat());
+    assert_eq!(texts, ["correction", "special", ""]);
+}
+
+#[test]
+fn data_that_is_put_again_counts_as_a_new_list() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    put_at_both(&peers, "open");
+    assert_eq!(received(old, "SHOP3"), ["open"]);
+    put_at_both(&peers, "closed");
+    move_shop(&peers, "SHOP3");
+    let third = put_at_peer(new, "open", 2);
+    put_at_peer(old, "open", 2);
+    assert_eq!(received(old, "SHOP1"), ["open"]);
+    move_shop(&peers, "SHOP1 SHOP2");
+
+    end(new, "rollback", &third);
+    for shop in ["SHOP1", "SHOP2", "SHOP3"] {
+        assert_eq!(wait_for_list(new, shop), ["closed"], "{shop}");
+    }
+}
+
+#[test]
+fn shop_that_has_failed_a_list_gets_it_when_it_is_put_again() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    let first = put_with_options_at_peer(old, "PRICES", "list", &format!("{RETAIN} {RESULT}"), 3);
+    put_at_peer(new, "list", 1);
+    answer(old, "SHOP1", &first, "failed");
+    succeeds(new, "groups add first SHOP9", "");
+    put_with_options_at_peer(new, "PRICES", "list", &format!("{RETAIN} --property mqe_waves=first,100%"), 1);
+    move_shop(&peers, "SHOP1");
+    assert_eq!(received(new, "SHOP9"), ["list"]);
+    assert_eq!(wait_for_list(new, "SHOP1"), ["list"]);
+}
+
+#[test]
+fn move_warns_of_an_unfinished_rollout() {
+    let peers = start_peers();
+    let old = &peers.gateways[0];
+    let id = start_rollout(old, "list");
+    succeeds(old, "devices move SHOP1 --to GATE2 --dry-run", "it leaves 1 unfinished rollout");
+    end(old, "cancel", &id);
+    wait_for_report(old, &id, "/rollout/state", "cancelled");
+    assert!(!run_tool(old, &["devices", "move", "SHOP1", "--to", "GATE2", "--dry-run"]).contains("rollout"));
 }
 
 #[test]

@@ -174,6 +174,25 @@ fn current_version_arrives_when_the_special_list_that_replaced_it_is_displaced()
 }
 
 #[test]
+fn shop_that_changes_its_zone_gets_a_national_list_that_is_later_than_that_of_the_new_zone() {
+    for takes_each in [false, true] {
+        with_and_without_member("", |hub, owner| {
+            add_shops(hub, 2);
+            succeeds(hub, "groups add north SHOP1 && gw groups add south SHOP2", "");
+            for (to, copies) in [("/south", 1), ("/all", 2), ("/north", 1)] {
+                put_version(hub, to, &to[1..], CURRENT, copies);
+                if takes_each || to == "/north" {
+                    received(owner, "SHOP1");
+                }
+            }
+            succeeds(hub, "groups remove north SHOP1 && gw groups add south SHOP1", "");
+            assert_eq!(super::missed::wait_for_list(owner, "SHOP1"), ["all"], "{takes_each}");
+            assert!(!behind(hub).to_string().contains("SHOP1"));
+        });
+    }
+}
+
+#[test]
 fn shop_that_changes_its_zone_gets_the_version_of_the_new_one() {
     with_and_without_member("", |hub, owner| {
         add_shops(hub, 4);

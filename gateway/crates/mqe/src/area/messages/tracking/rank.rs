@@ -118,6 +118,14 @@ impl PutTimes {
 impl PutTime {
     pub(super) const MAX: Self = Self { effective: u64::MAX, before_schedule: None };
 
+    /// Returns it in wall-clock milliseconds, unless it is unknown.
+    pub(super) fn wall_ms(self) -> Option<u64> {
+        let time =
+            jiff::civil::DateTime::strptime("%Y%m%d%H%M%S", (self.effective / 100).to_string()).ok()?;
+        let ms = jiff::tz::Offset::UTC.to_timestamp(time).ok()?.as_millisecond();
+        Some(u64::try_from(ms).ok()? + self.effective % 100 * 10)
+    }
+
     /// Times that are unknown count as equal.
     pub(super) fn compare(self, other: Self) -> Ordering {
         let own_times = self.before_schedule.zip(other.before_schedule);

@@ -43,7 +43,7 @@ impl Tracking {
     }
 
     /// Returns whether a message has come from a peer.
-    fn is_brought(&self, record: &Record) -> bool {
+    pub(super) fn is_brought(&self, record: &Record) -> bool {
         record.origin != Origin::Local && !self.is_sharded
     }
 
@@ -58,18 +58,30 @@ impl Tracking {
         self.is_brought(record) && result().is_some_and(ResultState::is_failure)
     }
 
-    /// Returns the version here with the group, key and data of a message from a peer: one in use, or else the latest.
-    fn counterpart(&self, record: &Record) -> Option<(Version, Head)> {
+    /// Returns the version here with the group, key and data of a message from a peer. The same data can be put again, so that is
+    /// the one with the nearest put time, and never one that had ended before the message was put.
+    pub(super) fn counterpart(&self, record: &Record) -> Option<(Version, Head)> {
         if !self.is_brought(record) {
             return None;
         }
+        let put_ms = record.put_time().wall_ms();
         let with_key = self.versions.with_key(Slot::new(DeviceNumber::NONE, record).key());
-        let heads = with_key.filter_map(|version| Some((version, self.versions.get(version)?)));
+        let latest_first = with_key.rev().filter_map(|version| Some((version, self.versions.get(version)?)));
         let is_same = |(_, head): &(Version, Head)| {
+            let had_ended = head.is_cancelled && put_ms > Some(head.changed_ms);
             self.has_brought_data_of(record, *head)
                 && head.subject.is_some_and(|it| it.address == record.address)
+                && !had_ended
         };
-        heads.filter(is_same).max_by_key(|(_, head)| head.is_in_use())
+        latest_first
+            .filter(is_same)
+            .min_by_key(|(_, head)| Some(put_ms?.abs_diff(head.put_time().wall_ms()?)))
+    }
+
+    /// Returns whether a message may be a version, because it is for the same group and is not known to be another.
+    pub(super) fn may_be_version(&self, record: &Record, version: Version) -> bool {
+        let group = self.versions.get(version).and_then(|head| head.subject).map(|it| it.address);
+        group == Some(record.address) && self.counterpart(record).is_none_or(|(same, _)| same == version)
     }
 
     /// Returns the counterpart of the last message with a key that a device has confirmed.
@@ -83,18 +95,22 @@ impl Tracking {
         self.is_assumed(version, number) && held().is_some_and(|(held, _)| held == version)
     }
 
-    /// Returns whether a device is assumed to have a version, and is not known to have brought another.
+    /// Returns whether a device is assumed to have a version, and is not known to have brought another message.
     pub(super) fn may_have_brought(&self, version: Version, number: DeviceNumber) -> bool {
-        let held = || self.held_counterpart(self.versions.get(version)?.subject?.key, number);
-        self.is_assumed(version, number) && held().is_none_or(|(held, _)| held == version)
+        let held =
+            || self.last_confirmed_in(Slot::with_key(number, self.versions.get(version)?.subject?.key));
+        self.is_assumed(version, number)
+            && held().is_none_or(|(_, it)| !self.is_brought(it) || self.may_be_version(it, version))
     }
 
-    /// Returns whether a copy from a peer must not be sent, because its counterpart is stopped. A halted rollout that is retained
-    /// makes a copy of its own if it continues.
+    /// Returns whether a copy from a peer must not be sent, because its counterpart is cancelled or halted.
     pub(super) fn is_stopped_here(&self, record: &Record) -> bool {
-        self.counterpart(record).is_some_and(|(_, head)| {
-            head.is_cancelled || head.is_stopped_as_bad() && (head.is_retained || !head.is_running)
-        })
+        self.counterpart(record).is_some_and(|(_, head)| head.is_cancelled || head.is_stopped_as_bad())
+    }
+
+    /// Returns the counterpart whose halt has withdrawn such a copy, and whose end makes a new one.
+    pub(super) fn halted_counterpart(&self, record: &Record) -> Option<Version> {
+        self.counterpart(record).filter(|(_, head)| head.is_halted).map(|(version, _)| version)
     }
 
     /// Returns whether a device has had a message's data from the other of two peers.
@@ -118,6 +134,12 @@ impl Tracking {
     /// message back if it is rolled back.
     pub(super) fn assume_counterpart(&mut self, key: Key, number: DeviceNumber) {
         let Some((version, head)) = self.held_counterpart(key, number) else { return };
+        let slot = Slot::with_key(number, key);
+        // The device is about to take another list, and will then need the rollout.
+        if head.is_running && self.pending_in(slot.copies(false)).any(|record| self.is_brought(record)) {
+            return;
+        }
+
         if head.is_running
             && self.mark(version, number) == Mark::Unserved
             && !self.is_counted(version, number)
@@ -130,23 +152,23 @@ impl Tracking {
         self.versions.set_receipt_unless_held(version, number, Receipt::Again);
         if head.is_recalled {
             self.versions.set_held(key, number, Some(version));
-            for at in self.copies_of_moves(key, number) {
-                if self.records.copy_at(at).is_some_and(|copy| !copy.state.is_pending()) {
-                    self.records.forget_replaceable(Slot::with_key(number, key), at);
-                }
-            }
+            self.forget_moves(slot);
             self.take_back_if_recalled(version, number);
         }
     }
 
-    /// Returns a device's latest copies with a key that have come from a peer or gone to one. A rollback overrules them.
-    pub(super) fn copies_of_moves(&self, key: Key, number: DeviceNumber) -> Vec<CopyRef> {
+    /// Lets the finished copies that have come from a peer, or gone to one, outrank nothing. A rollback overrules them.
+    pub(super) fn forget_moves(&mut self, slot: Slot) {
         let has_moved = |at: &CopyRef| {
-            self.records.get(at.record).is_some_and(|record| self.is_brought(record))
-                || self.records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Moved)
+            let Some((record, copy)) = self.records.get(at.record).zip(self.records.copy_at(*at)) else {
+                return false;
+            };
+            copy.state == CopyState::Moved || self.is_brought(record) && !copy.state.is_pending()
         };
-        let copies = self.records.replaceable.range(Slot::with_key(number, key).copies(false));
-        copies.map(|(_, at)| *at).filter(has_moved).collect()
+        let copies = self.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
+        for at in Vec::from_iter(copies.filter(has_moved)) {
+            self.records.forget_replaceable(slot, at);
+        }
     }
 
     /// Records that a device's version is unknown, because it gets or has got one at a peer.

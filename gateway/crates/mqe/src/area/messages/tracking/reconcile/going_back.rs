@@ -100,6 +100,28 @@ impl Tracking {
         }
     }
 
+    /// Lets a device have the later current versions of its other groups again, when it changes to a version's group. The one that
+    /// it has given up has covered them.
+    fn uncover_later_rivals(
+        &mut self,
+        version: Version,
+        number: DeviceNumber,
+        is_member: impl Fn(&DeviceName) -> bool,
+    ) {
+        let Some(put_time) = self.versions.get(version).map(Head::put_time) else { return };
+        let is_covered = |(rival, group): &(Version, DeviceName)| {
+            self.versions.get(*rival).is_some_and(|head| head.is_current && head.put_time() > put_time)
+                && self.mark(*rival, number) == Mark::Served
+                && self.versions.receipt(*rival, number) == Receipt::None
+                && !self.pending_records(number).any(|record| record.version() == Some(*rival))
+                && is_member(group)
+        };
+        for (rival, _) in Vec::from_iter(self.versions.rivals(version).filter(is_covered)) {
+            self.void(rival, number);
+            self.kept.unchecked.extend(self.current_of(rival));
+        }
+    }
+
     /// Checks that a message can be rolled back.
     pub(crate) fn check_rollback(&self, msg_id: MsgId) -> Result<(), TrackingError> {
         let has_key = self.versions.with_msg_id(msg_id).any(|(_, head)| head.subject.is_some());
@@ -166,10 +188,20 @@ impl Messages {
         if self.tracking.has_brought(version, device.number) {
             self.tracking.versions.set_held(subject.key, device.number, Some(version));
         }
-        for at in self.tracking.copies_of_moves(subject.key, device.number) {
+        let slot = Slot::with_key(device.number, subject.key);
+        let tracking = &self.tracking;
+        let is_same = |at: &CopyRef| {
+            tracking
+                .records
+                .get(at.record)
+                .is_some_and(|it| tracking.is_brought(it) && tracking.may_be_version(it, version))
+        };
+        let copies = tracking.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
+        for at in Vec::from_iter(copies.filter(is_same)) {
             self.withdraw_copy(device, at, Outcome::Replaced, tx);
-            self.tracking.records.forget_replaceable(Slot::with_key(device.number, subject.key), at);
+            self.tracking.records.forget_replaceable(slot, at);
         }
+        self.tracking.forget_moves(slot);
         self.tracking.take_back(version, subject, device.number);
     }
 
@@ -269,6 +301,7 @@ impl Messages {
             self.tracking.records.forget_replaceable(slot, at);
         }
         left_versions.into_iter().for_each(|left| self.tracking.void(left, number));
+        self.tracking.uncover_later_rivals(version, number, &is_member);
         let versions = &mut self.tracking.versions;
         versions.change_reminders(version, number, |it| it.has_joined = false);
         if !has_copy && !is_held && versions.mark(version, number) == Mark::Served {

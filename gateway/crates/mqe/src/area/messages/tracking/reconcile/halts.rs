@@ -25,11 +25,10 @@ const STEP_MAX: usize = 256;
 impl Tracking {
     /// Records that a device's copy in a record was withdrawn, if the cause is a halt.
     pub(super) fn note_withheld(&mut self, id: Id, number: DeviceNumber, withheld: Withheld) {
-        let Some(record) = self.records.get(id).filter(|it| self.is_halted(it) && !it.is_cancelled) else {
-            return;
-        };
-        let Some(version) = record.version() else { return };
-        if !record.extras.as_ref().is_some_and(|extras| extras.was_halted) {
+        let Some(record) = self.records.get(id).filter(|it| !it.is_cancelled) else { return };
+        let own = record.version().filter(|_| self.is_halted(record));
+        let Some(version) = own.or_else(|| self.halted_counterpart(record)) else { return };
+        if own.is_some() && !record.extras.as_ref().is_some_and(|extras| extras.was_halted) {
             self.records.change_extras(id, |extras| extras.was_halted = true);
         }
         if self.versions.get(version).is_some_and(Head::is_in_use)

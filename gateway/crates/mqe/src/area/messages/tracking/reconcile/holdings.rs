@@ -48,7 +48,7 @@ impl Tracking {
         }
     }
 
-    /// Marks a version as owed again, if a device's copy ends unsent and the version can still be wanted.
+    /// Marks a version as owed again, if a device's copy of it or of its peer's counterpart ends unsent, and it can still be wanted.
     pub(super) fn on_copy_dropped(&mut self, id: Id, number: DeviceNumber, outcome: Outcome) {
         if outcome == Outcome::Cancelled {
             return self.note_withheld(id, number, Withheld::Unsent);
@@ -57,7 +57,9 @@ impl Tracking {
         else {
             return;
         };
-        let Some((version, head)) = record.version().zip(self.head_of(record)) else { return };
+        let own = record.version().zip(self.head_of(record));
+        let assumed = || self.counterpart(record).filter(|(version, _)| self.is_assumed(*version, number));
+        let Some((version, head)) = own.or_else(assumed) else { return };
         let is_lost = matches!(outcome, Outcome::Replaced | Outcome::Expired | Outcome::Displaced);
         let is_owed = head.is_in_use() && is_lost && (head.is_retained || head.subject.is_some());
         if is_owed
@@ -201,7 +203,12 @@ impl Messages {
         if is_waiting {
             tracking.note_missed(at.record, number, outcome, self.now.wall_ms);
         }
-        let Some(version) = version else { return };
+        let Some(version) = version else {
+            if is_waiting && !has_expired && (outcome == Outcome::Cancelled || entry.deliveries() == 0) {
+                tracking.on_copy_dropped(at.record, number, outcome);
+            }
+            return;
+        };
         match outcome {
             Outcome::Replaced | Outcome::Cancelled if is_waiting => {
                 tracking.on_copy_dropped(at.record, number, outcome);
