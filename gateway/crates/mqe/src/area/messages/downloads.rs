@@ -214,6 +214,13 @@ impl Messages {
             // The delivery mark of a waiting message can be removed before the device confirms it.
             self.tracking.on_possibly_delivered(id);
         }
+        if has_advanced || is_last {
+            // A device that downloads one message at a time cannot settle those that wait for their turn.
+            let others = self.downloads.of_device(number).map(|other| other.id).filter(|other| *other != id);
+            for other in Vec::from_iter(others.filter(|other| self.downloads.is_incomplete(number, *other))) {
+                self.restart_deadline(self.now, device, other);
+            }
+        }
         if has_advanced {
             self.clear_suspicion(number, id);
             self.restart_deadline(self.now, device, id);
