@@ -273,15 +273,16 @@ fn all_seeds_satisfy_model() {
 /// the release of a letter that was redirected to a member's device, lists that an exit's priority or a hub's schedule reorders, a
 /// held copy that is displaced, a resend after all held copies were refused, a released put that blocks beside another device's, a
 /// rejected retry, an old list after a successor that never arrives or after a restart, an earlier confirmation that a resend
-/// uncovers, a withdrawn copy whose device takes a later list, and a class message that expires after an early copy.
+/// uncovers, a withdrawn copy whose device takes a later list, a class message that expires after an early copy, a download that waits
+/// behind a poison message, and the rollback of a version in doubt.
 #[suite::long]
 #[test]
 fn seeds_with_rare_cases_satisfy_model() {
     for seed in [
-        27, 30, 103, 126, 158, 187, 203, 258, 261, 342, 345, 366, 417, 521, 747, 844, 946, 1310, 1370, 1496,
-        1576, 1587, 2221, 2301, 2568, 2992, 3067, 10239, 30104, 30126, 40547, 40749, 64086, 67844, 80102,
-        90118, 101_328, 101_845, 110_931, 120_398, 121_181, 160_589, 161_501, 162_046, 164_110, 165_455,
-        178_923, 201_577, 300_136, 301_312,
+        27, 30, 103, 126, 158, 187, 203, 258, 261, 342, 345, 366, 417, 521, 747, 844, 946, 1131, 1310, 1370,
+        1496, 1576, 1587, 2221, 2301, 2568, 2678, 2992, 3067, 10239, 30104, 30126, 40547, 40749, 64086,
+        67844, 80102, 90118, 101_328, 101_845, 110_931, 120_398, 121_181, 160_589, 161_501, 162_046, 164_110,
+        165_455, 178_923, 201_577, 300_136, 301_312,
     ] {
         let run = simulate_with_deadline(seed, false).unwrap();
         let first = violations(&run, &mut Excuses::default()).into_iter().next();

@@ -310,7 +310,7 @@ impl MovedRecord {
                         .map(|(number, wave)| (u64::from_be_bytes(*number), wave.first().copied()));
                 }
                 (CHECKSUM_FIELD, ValueRef::Bytes(bytes)) => {
-                    checksum = bytes.try_into().ok().map(u64::from_be_bytes)
+                    checksum = bytes.try_into().ok().map(u64::from_be_bytes);
                 }
                 (RESULT_FIELD, ValueRef::Bytes(bytes)) => result = DeviceResult::parse(bytes).ok(),
                 _ => {}

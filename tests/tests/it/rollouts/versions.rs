@@ -186,7 +186,7 @@ fn shop_that_changes_its_zone_gets_a_national_list_that_is_later_than_that_of_th
                 }
             }
             succeeds(hub, "groups remove north SHOP1 && gw groups add south SHOP1", "");
-            assert_eq!(super::missed::wait_for_list(owner, "SHOP1"), ["all"], "{takes_each}");
+            assert_eq!(missed::wait_for_list(owner, "SHOP1"), ["all"], "{takes_each}");
             assert!(!behind(hub).to_string().contains("SHOP1"));
         });
     }

@@ -64,6 +64,9 @@ impl Tracking {
 
     /// Lets a new message count as starved in place of an older one, unless it has a higher priority or the device has gone.
     pub(super) fn pass_on_starvation(&mut self, older: CopyRef, new: Id) {
+        if self.starvation.0.is_empty() {
+            return;
+        }
         let Some(copy) = self.records.copy_at(older).filter(|_| self.is_starved(older)) else { return };
         let Some((old, new)) = self.records.get(older.record).zip(self.records.get(new)) else { return };
         if let Some(passing) = self.starvation.0.get_mut(&copy.number)

@@ -44,6 +44,7 @@ impl Tracking {
         let Some(subject) = head.subject else { return };
         if self.versions.is_in_doubt(version, number) {
             self.versions.set_held(subject.key, number, Some(version));
+            self.versions.set_in_doubt(version, number);
         }
         match self.versions.receipt(version, number) {
             _ if self.versions.mark(version, number) == Mark::Unserved => {}

@@ -197,13 +197,19 @@ impl Tracking {
         };
         let confirmed = self.last_confirmed_in(Slot::with_key(number, key)).map(|(_, record)| record);
         let in_use = self.versions.in_use_with(key, false).map(|(_, head)| head);
+        // A rollback treats a version in doubt as held.
+        let is_confirmed =
+            |(it, head): &(Version, Head)| !(head.is_recalled && self.versions.is_in_doubt(*it, number));
         let mut standing = VersionStanding {
             subject: [head]
                 .into_iter()
                 .chain(in_use)
                 .flat_map(|head| self.records.with_msg_id(head.msg_id, FIRST_ID))
                 .find_map(|(_, it)| Some((it.queue, it.key.clone()?))),
-            has: held.map(|(_, head)| head.msg_id).or(confirmed.map(|record| record.msg_id)),
+            has: held
+                .filter(is_confirmed)
+                .map(|(_, head)| head.msg_id)
+                .or(confirmed.map(|record| record.msg_id)),
             wanted: wanted.map(|(_, head)| head.msg_id),
             difference: None,
             missed: None,
