@@ -9,7 +9,7 @@ use super::routes::Context;
 use super::{deliveries, gather, messages, operations};
 use crate::admin::ApiBuilder;
 use crate::admin::params::{DeliveryPath, NoParams};
-use crate::core::StateMutation;
+use crate::core::{Core, StateMutation};
 use crate::schema::{BehindReport, Page, PageQuery, Problem, RetryReport, RollbackReport, parse_msg_id};
 
 const PAGE_ITEMS: usize = 1_000;
@@ -42,7 +42,7 @@ pub(super) async fn count_retry_in_fleet(
     request: RolloutRequest,
 ) -> Option<RetryReport> {
     let hub = backend.hub().ok().filter(|_| request == RolloutRequest::Retry)?;
-    let has_older_member = backend.core.query(|core| core.has_older_reader()).await.ok()?;
+    let has_older_member = backend.core.query(Core::has_older_reader).await.ok()?;
     if has_older_member { None } else { gather::retry(hub, msg_id).await.ok() }
 }
 
