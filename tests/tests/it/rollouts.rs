@@ -5,6 +5,7 @@ mod letters;
 mod missed;
 mod options;
 mod peer_histories;
+mod peer_waves;
 mod peers;
 mod replaced;
 mod resuming;

@@ -77,6 +77,10 @@ pub(crate) enum OperationError {
     )]
     FailuresMoved(mq_wire::MsgId),
     #[error(
+        "the devices whose failures count for message {0} have brought their copies from a peer, and are not retried; to end a pause, use `deliveries resume`, and then `deliveries resend` for them"
+    )]
+    FailuresBrought(mq_wire::MsgId),
+    #[error(
         "device {device} has yet to be forwarded message {msg_id}, whose rollout is paused: resume or cancel that first, or remove the device in mode purge"
     )]
     WithheldCopy { device: DeviceName, msg_id: mq_wire::MsgId },

@@ -10,7 +10,7 @@ const KEY: &str = "--property mqe_replace=list";
 const SHORT_RETENTION: &str = "[devices]\ndelivery_record_seconds = 2\n";
 
 /// Starts two peers. The first has SHOP1 to SHOP3, and the second SHOP9.
-fn start_peers() -> Peers {
+pub(super) fn start_peers() -> Peers {
     start_peers_with("")
 }
 
@@ -21,17 +21,17 @@ fn start_peers_with(config: &str) -> Peers {
     peers
 }
 
-fn move_shop(peers: &Peers, shop: &str) {
+pub(super) fn move_shop(peers: &Peers, shop: &str) {
     peers.move_device(0, &format!("{shop} --to GATE2 --yes")).assert_success();
 }
 
 /// Starts a rollout to SHOP1 to SHOP3, and returns its MsgId.
-fn start_rollout(gateway: &Service, text: &str) -> String {
+pub(super) fn start_rollout(gateway: &Service, text: &str) -> String {
     put_with_options_at_peer(gateway, "PRICES", text, &format!("{ONE_WAVE} {RESULT} {RETAIN}"), 3)
 }
 
 /// Lets a shop take its list and report a result.
-fn answer(gateway: &Service, shop: &str, id: &str, result: &str) {
+pub(super) fn answer(gateway: &Service, shop: &str, id: &str, result: &str) {
     wait_for_list(gateway, shop);
     assert_eq!(report_result(gateway, shop, id, result), 204);
 }
@@ -45,7 +45,7 @@ fn halt(gateway: &Service, text: &str) -> String {
 }
 
 /// Returns the line of `behind` for a shop.
-fn standing(gateway: &Service, shop: &str) -> Value {
+pub(super) fn standing(gateway: &Service, shop: &str) -> Value {
     behind(gateway).as_array().unwrap().iter().find(|it| it[0] == shop).cloned().unwrap_or_default()
 }
 
@@ -122,10 +122,13 @@ fn outlast_records(gateway: &Service) {
     let sent: Value = serde_json::from_str(&crate::inputs::assert_shell(gateway, line, true, "")).unwrap();
     let id = sent["message_id"].as_str().unwrap();
     succeeds(gateway, "devices remove CLOCK --mode purge --yes", "");
-    wait::until("the end of the record", TIMEOUT, || {
-        let (status, body) = gateway.get(&format!("/deliveries/{id}"));
-        (status == 404 || body.contains(r#""from_history":true"#)).then_some(())
-    });
+    wait::until("the end of the record", TIMEOUT, || has_ended(gateway, id).then_some(()));
+}
+
+/// Returns whether a message's record has been deleted.
+fn has_ended(gateway: &Service, id: &str) -> bool {
+    let (status, body) = gateway.get(&format!("/deliveries/{id}"));
+    status == 404 || body.contains(r#""from_history":true"#)
 }
 
 #[test]
@@ -504,4 +507,69 @@ fn pause_says_where_the_failure_of_a_moved_shop_has_gone() {
     assert_eq!(new.problems(), "");
     succeeds(old, &format!("deliveries resume {id}"), "");
     assert_eq!(wait_for_list(old, "SHOP2"), ["list"]);
+}
+
+#[test]
+fn list_that_is_put_again_right_after_its_cancellation_arrives() {
+    let mut peers = start_peers();
+    let first = put_with_options_at_peer(&peers.gateways[1], "PRICES", "list", RETAIN, 1);
+    end(&peers.gateways[1], "cancel", &first);
+    put_at_peer(&peers.gateways[0], "list", 3);
+    // Later changes to the cancelled version must not move the time of its end.
+    end(&peers.gateways[1], "rollback", &first);
+    peers.gateways[1].kill();
+    peers.gateways[1].restart();
+    move_shop(&peers, "SHOP2");
+    assert_eq!(received(&peers.gateways[1], "SHOP2"), ["list"]);
+}
+
+#[test]
+fn copy_that_was_cancelled_at_the_peer_keeps_no_list_from_the_returned_shop() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    put_at_both(&peers, "monday");
+    assert_eq!(received(old, "SHOP2"), ["monday"]);
+    succeeds(old, "groups add first SHOP1", "");
+    let options = format!("{RETAIN} --property mqe_waves=first,100%");
+    put_with_options_at_peer(old, "PRICES", "tuesday", &options, 1);
+    let line = format!("echo -n special | gw send SHOP2 PRICES {KEY} --json");
+    let sent: Value = serde_json::from_str(&crate::inputs::assert_shell(old, &line, true, "")).unwrap();
+    move_shop(&peers, "SHOP2");
+    end(new, "cancel", sent["message_id"].as_str().unwrap());
+    peers.move_device(1, "SHOP2 --to GATE1").assert_success();
+
+    assert_eq!(received(old, "SHOP1"), ["tuesday"]);
+    assert_eq!(wait_for_list(old, "SHOP2"), ["tuesday"]);
+}
+
+#[test]
+fn record_from_a_peer_ends_once_its_shop_has_left() {
+    for departure in ["remove SHOP2 --yes", "move SHOP2 --to GATE1 --yes"] {
+        let peers = start_peers_with(SHORT_RETENTION);
+        let [old, new] = &peers.gateways;
+        let [id, _] = put_at_both(&peers, "list");
+        move_shop(&peers, "SHOP2");
+        assert_eq!(received(new, "SHOP2"), ["list"]);
+        outlast_records(new);
+        assert!(!has_ended(new, &id));
+
+        succeeds(new, &format!("devices {departure}"), "");
+        wait::until("the end of the record", TIMEOUT, || has_ended(new, &id).then_some(()));
+        assert_eq!(old.problems(), "");
+    }
+}
+
+#[test]
+fn list_that_is_put_at_both_gateways_around_a_move_arrives_once_with_deduplicate() {
+    let peers = start_peers_with(
+        "[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'deduplicate'\ndata = 'key=property:edition'\n",
+    );
+    let [old, new] = &peers.gateways;
+    let options = format!("{RETAIN} --property edition=7");
+    put_with_options_at_peer(old, "PRICES", "list", &options, 3);
+    assert_eq!(received(old, "SHOP2"), ["list"]);
+    move_shop(&peers, "SHOP2");
+    put_with_options_at_peer(new, "PRICES", "list", &options, 1);
+    assert_eq!(["SHOP2", "SHOP9"].map(|shop| received(new, shop).concat()), ["", "list"]);
+    assert_eq!((behind(new), new.problems()), (json!([]), String::new()));
 }

@@ -28,7 +28,7 @@ pub(crate) fn put_at_peer(gateway: &Service, text: &str, copies: u64) -> String 
     put_with_options_at_peer(gateway, "PRICES", text, RETAIN, copies)
 }
 
-pub(super) fn put_with_options_at_peer(
+pub(crate) fn put_with_options_at_peer(
     gateway: &Service,
     queue: &str,
     text: &str,

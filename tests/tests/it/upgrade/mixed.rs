@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::groups::{fails, succeeds};
 use crate::rollouts::rollback::behind;
-use crate::rollouts::versions::{CURRENT, put_at_peer, put_version, received};
+use crate::rollouts::versions::{CURRENT, put_at_peer, put_version, put_with_options_at_peer, received};
 use crate::rollouts::{LISTED, TIMEOUT, add_shops, wait_for_report};
 use crate::{GATEWAY, run_tool};
 
@@ -106,6 +106,32 @@ fn peers_compare_their_lists_once_both_are_upgraded() {
     let has_list = |shop| behind(new).as_array().unwrap().iter().all(|it| it[0] != shop);
     wait::until("the comparison", TIMEOUT, || has_list("SHOP2").then_some(()));
     assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(new, shop).concat()), ["", ""]);
+}
+
+#[suite::released]
+#[test]
+fn shops_move_to_and_from_an_older_peer_during_a_rollout() {
+    let mut peers = Peers::start(String::leak(released()));
+    peers.gateways[0].stop().assert_success();
+    peers.gateways[0].set_program(GATEWAY);
+    peers.gateways[0].restart();
+    let [newer, older] = &peers.gateways;
+    add_shops(newer, 3);
+    succeeds(older, "devices add SHOP9", "");
+    put_at_peer(newer, "list", 3);
+    put_at_peer(older, "list", 1);
+    let waves = "--property mqe_replace=list --property mqe_waves=pilot,100%";
+    let rollout = put_with_options_at_peer(newer, "RULES", "rules", waves, 2);
+
+    // The older peer ignores the rollout that the shop lacks.
+    peers.move_device(0, "SHOP3 --to GATE2").assert_success();
+    assert_eq!(received(older, "SHOP3"), ["list"]);
+    assert!(!run_tool(older, &["deliveries", "list"]).contains(&rollout));
+
+    // Its waiting copy has no checksum, but is recognized.
+    peers.move_device(1, "SHOP9 --to GATE1").assert_success();
+    assert_eq!(received(newer, "SHOP9"), ["list"]);
+    assert!(behind(newer).as_array().unwrap().iter().all(|it| it[0] != "SHOP9"));
 }
 
 #[suite::released]

@@ -271,6 +271,7 @@ impl Messages {
         self.parked.remove_all(number, tx);
         self.limit_notices.remove(&number);
         self.history.forget_device(number);
+        self.tracking.on_device_gone(number);
         self.downloads.forget_device(number);
         self.chores.purging.remove(&number);
         self.chores.displacing.remove(&number);

@@ -9,6 +9,7 @@ use super::Checksum;
 use super::claims::Claims;
 use super::exempt::ExemptPositions;
 use super::held_copies::CopyOf;
+use super::reconcile::Lack;
 use crate::DeviceName;
 use crate::area::common::{Deferral, DeviceNumber, Ending, Rollout, Version};
 use crate::area::messages::Usage;
@@ -45,6 +46,9 @@ pub(super) struct Extras {
     /// For a version with a key, also one of a peer: the checksum by which the two gateways compare their versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) checksum: Option<Checksum>,
+    /// In a moving device's state: that the device lacks this version of its old gateway. Not stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lack: Option<Lack>,
     /// Whether it is a release of a message with `mqe_retain`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_retained: bool,

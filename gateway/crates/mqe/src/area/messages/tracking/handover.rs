@@ -12,6 +12,7 @@ use super::record::{CopyRef, CopyState, DeviceCopy, Origin, Record};
 use super::replace::Slot;
 use super::results::{ResultState, StoredResult};
 use super::versions::Head;
+use crate::DeviceName;
 use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::transaction::Transaction;
@@ -33,7 +34,7 @@ const IS_IN_DOUBT: u8 = 1 << 7;
 const MARK: u8 = 0;
 const RESULT: u8 = 1;
 /// A copy that does not count at the new gateway. That needs it to accept a repeat of its result, or if it has none, to withhold
-/// older versions.
+/// older versions. A version that the device lacks has this kind too, for which version 0.1.14 only stores a hidden record.
 const UNCOUNTED_RESULT: u8 = 2;
 /// A superseded version that the device has missed, and that its new member may not know. Version 0.1.14 cannot read it.
 const MISSED: u8 = 3;
@@ -87,6 +88,7 @@ impl Tracking {
     pub(super) fn moving_record(&self, at: CopyRef, record: &Record, is_counted: bool) -> NewRecord {
         let is_in_fleet = is_counted && self.is_sharded;
         let reply = self.part_reply(at, record).filter(|_| is_counted);
+        let is_awaited = self.records.copy_at(at).is_some_and(|copy| copy.result.deadline_s().is_some());
         let extras = Extras {
             result_s: record.result_s(),
             failures: self.failure_text(at).into_iter().map(Into::into).collect(),
@@ -94,6 +96,8 @@ impl Tracking {
             version: record.version().filter(|_| is_in_fleet),
             wave: record.wave().filter(|_| is_in_fleet),
             continues_retry: record.is_retry() && is_in_fleet,
+            // A result that is already known must not count in the peer's rollout, because the successes stay here.
+            checksum: record.checksum().filter(|_| is_awaited),
             ..Extras::default()
         };
         NewRecord::new(imported(record, extras), reply.cloned().unwrap_or_default())
@@ -119,13 +123,14 @@ impl Tracking {
 
     /// Returns the record in which one of those moves. Its result, if it has one, moves separately.
     fn confirmed_record(&self, record: &Record, number: DeviceNumber) -> Record {
-        let extras = Extras { is_summarized: true, checksum: record.checksum(), ..Extras::default() };
+        let mut extras = uncounted_extras(record);
         if record.version().is_some_and(|it| matches!(self.mark(it, number), Mark::Unserved | Mark::Owed)) {
             // The device is to give this version up, so it must outrank nothing.
+            extras.counts_as_put = None;
+            extras.put_before_schedule = None;
             return Record { put_at: EARLIEST_PUT, ..imported(record, extras) };
         }
-        let Extras { counts_as_put, put_before_schedule, .. } = record.put_time_extras();
-        imported(record, Extras { counts_as_put, put_before_schedule, ..extras })
+        imported(record, extras)
     }
 
     /// Takes over a last confirmed copy, unless it is the device's last here too.
@@ -137,6 +142,10 @@ impl Tracking {
         batch: &mut Batch,
     ) {
         let slot = Slot::new(copy.number, &new.record);
+        if !self.is_sharded {
+            // This is what the device has, so a later copy that it took along was not delivered.
+            self.forget_departed(slot);
+        }
         let identity = |record: &Record| (record.msg_id, record.put_time());
         // The copy of a version would not show that the device still had it when it returned.
         let is_same = |own: &Record| own.version().is_none() && identity(own) == identity(&new.record);
@@ -195,7 +204,11 @@ impl Messages {
     }
 
     /// Encodes a device's state. The result is empty if it has none.
-    pub(crate) fn export_deliveries(&self, number: DeviceNumber) -> Vec<u8> {
+    pub(crate) fn export_deliveries(
+        &self,
+        number: DeviceNumber,
+        is_member: impl Fn(&DeviceName) -> bool,
+    ) -> Vec<u8> {
         let tracking = &self.tracking;
         let mut out = Vec::new();
         for (version, head) in tracking.versions.iter().filter(|_| tracking.is_sharded) {
@@ -222,11 +235,16 @@ impl Messages {
                 out.put_u8(mark.bits() | receipt.bits() << RECEIPT_SHIFT | HAS_RECEIPT | reminders | doubt);
             }
         }
-        for record in tracking.last_confirmed(number).into_iter().filter_map(|id| tracking.records.get(id)) {
-            let moving = NewRecord::new(tracking.confirmed_record(record, number), Bytes::new());
+        let confirmed = tracking.last_confirmed(number).into_iter().filter_map(|id| tracking.records.get(id));
+        let confirmed = confirmed.map(|record| tracking.confirmed_record(record, number));
+        let lacked = tracking.lacked_versions(number, is_member).map(|(record, lack)| {
+            let expiry_ms = record.extras.as_ref().and_then(|extras| extras.expiry_ms);
+            imported(record, Extras { lack: Some(lack), expiry_ms, ..uncounted_extras(record) })
+        });
+        for record in confirmed.chain(lacked) {
             out.put_u8(UNCOUNTED_RESULT);
             out.put_u32(StoredResult::NONE.0);
-            write_moving_record(&moving, &mut out);
+            write_moving_record(&NewRecord::new(record, Bytes::new()), &mut out);
         }
         for (at, copy) in self.moving_results(number).into_iter().rev() {
             let Some(record) = tracking.records.get(at.record) else { continue };
@@ -242,6 +260,7 @@ impl Messages {
     pub(crate) fn on_deliveries_exported(&mut self, number: DeviceNumber) {
         if !self.tracking.is_sharded {
             self.tracking.forget_held_at_departure(number);
+            self.tracking.on_device_gone(number);
         }
         let mut results = self.moving_results(number);
         results.retain(|(_, copy)| self.takes_count_along(*copy));
@@ -292,6 +311,14 @@ impl Messages {
             self.tracking.take_back_if_recalled(version, to.number);
         }
         for (mut new, mut copy) in imported.results {
+            if let Some(lack) = new.record.extras.as_mut().and_then(|extras| extras.lack.take()) {
+                // The record names the version in reports, and lets the lack follow the device again.
+                if self.tracking.import_lack(&new.record, lack, to.number, self.now.wall_ms) {
+                    let id = unused_id(to.number, tx, batch);
+                    self.tracking.join_or_insert_record(id, new, tx);
+                }
+                continue;
+            }
             if copy.is_replaceable {
                 self.tracking.import_confirmed(new, DeviceCopy { number: to.number, ..copy }, tx, batch);
                 continue;
@@ -341,6 +368,11 @@ impl Messages {
     fn takes_count_along(&self, copy: DeviceCopy) -> bool {
         !copy.has_returned && (self.tracking.is_sharded || copy.result.state() != Some(ResultState::Applied))
     }
+}
+
+/// Returns what identifies a message at the next gateway or member, which does not count it.
+fn uncounted_extras(record: &Record) -> Extras {
+    Extras { is_summarized: true, checksum: record.checksum(), ..record.put_time_extras() }
 }
 
 /// Returns a record as the next gateway or member stores it.

@@ -119,6 +119,10 @@ impl Messages {
         let origin = if plan.route == Route::Forwarded { Origin::Forwarded } else { Origin::Imported };
         let options = Options::read(message).unwrap_or_default();
         let is_summarized = self.tracking.is_sharded && options.wants_summary && !moved.awaits_summary;
+        // Version 0.1.14 sends no checksum.
+        let is_version = options.is_retained && moved.address.is_class();
+        let own_checksum = || is_version.then(|| self.checksum_for_peers(message, &options))?;
+        let checksum = moved.checksum.map(Checksum).or_else(own_checksum);
         let mut record = Record {
             is_copying: false,
             is_cancelled: moved.is_cancelled,
@@ -130,8 +134,8 @@ impl Messages {
             extras.wave = wave;
             extras.continues_retry = moved.is_retry;
         }
-        if let Some(checksum) = moved.checksum {
-            record.extras.get_or_insert_default().checksum = Some(Checksum(checksum));
+        if checksum.is_some() {
+            record.extras.get_or_insert_default().checksum = checksum;
         }
         if moved.is_exempt {
             record.set_exempt();

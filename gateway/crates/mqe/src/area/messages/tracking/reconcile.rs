@@ -8,11 +8,10 @@ mod conversion;
 mod going_back;
 mod halts;
 mod holdings;
+mod peer_waves;
 mod recount;
 mod standing;
 mod stuck;
-
-use std::ops::RangeInclusive;
 
 use mq_wire::MsgId;
 use store::Id;
@@ -22,7 +21,7 @@ use super::extras::Selection;
 use super::marks::{Mark, Receipt, Withheld};
 use super::rank::{Ranked, is_newer};
 use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Record};
-use super::replace::Slot;
+use super::replace::{Slot, SlotRange};
 use super::versions::{Head, Subject};
 use crate::DeviceName;
 use crate::area::common::{DeviceNumber, Ending, Version};
@@ -31,6 +30,7 @@ use crate::area::messages::outcome::Outcome;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::{Recipient, Registry};
 pub(crate) use arrivals::Checksum;
+pub(super) use peer_waves::Lack;
 pub(super) use recount::RepeatedCopies;
 pub use recount::RepeatsElsewhere;
 pub use standing::{Difference, RollbackCounts, VersionStanding};
@@ -85,7 +85,7 @@ impl Tracking {
         self.pending_in(Slot::all_of(number))
     }
 
-    fn pending_in(&self, range: RangeInclusive<(Slot, CopyRef)>) -> impl Iterator<Item = &Record> {
+    fn pending_in(&self, range: SlotRange) -> impl Iterator<Item = &Record> {
         let copies = self.records.replaceable.range(range).map(|(_, at)| *at);
         let pending =
             copies.filter(|at| self.records.copy_at(*at).is_some_and(|copy| copy.state.is_pending()));

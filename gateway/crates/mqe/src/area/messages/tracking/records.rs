@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use mq_wire::MsgId;
 use store::{Commit, Id};
 
+use super::Checksum;
 use super::exempt::ExemptUsage;
 use super::extras::Extras;
 use super::overflow::Overflow;
@@ -27,6 +28,8 @@ pub(super) struct Records {
     pub(super) open: BTreeSet<(MsgId, Id)>,
     pub(super) to_groups: BTreeSet<Id>,
     pub(super) copying: BTreeSet<Id>,
+    /// The records of a peer's versions, by their checksum.
+    pub(super) from_peers: BTreeSet<(Checksum, Id)>,
     /// The pending replaceable copies, and the newest of each slot, which older messages must not follow.
     pub(super) replaceable: BTreeSet<(Slot, CopyRef)>,
     /// The withdrawn copies that are still in the store, by device number.
@@ -224,6 +227,9 @@ impl Records {
         set_member(&mut self.open, (record.msg_id, id), record.finished_ms.is_none());
         set_member(&mut self.to_groups, id, record.address.is_class() || record.kept().is_some());
         set_member(&mut self.copying, id, record.is_copying);
+        if let Some(checksum) = record.checksum() {
+            set_member(&mut self.from_peers, (checksum, id), record.origin != Origin::Local);
+        }
         self.all.insert(id, Box::new(record));
         self.changed_records.insert(id);
     }
@@ -346,6 +352,9 @@ impl Records {
         let Some(record) = self.all.remove(&id) else { return };
         self.by_msg_id.remove(&(record.msg_id, id));
         self.to_groups.remove(&id);
+        if let Some(checksum) = record.checksum() {
+            self.from_peers.remove(&(checksum, id));
+        }
         self.deleted.insert(id, Some(record));
         commit.remove(keys::delivery(id));
     }

@@ -237,7 +237,7 @@ impl Messages {
     }
 
     /// Returns the checksum of a version, if it has a key. A sharded gateway has no peers.
-    fn checksum_for_peers(&self, message: &DeviceMessage, options: &Options) -> Option<Checksum> {
+    pub(super) fn checksum_for_peers(&self, message: &DeviceMessage, options: &Options) -> Option<Checksum> {
         (options.key.is_some() && !self.tracking.is_sharded).then(|| Checksum::of(message))
     }
 

@@ -22,6 +22,9 @@ pub(super) struct Slot {
     key: u64,
 }
 
+/// A part of the index of replaceable copies.
+pub(super) type SlotRange = RangeInclusive<(Slot, CopyRef)>;
+
 /// The digests of a queue and a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Key(u32, u64);
@@ -48,13 +51,13 @@ impl Slot {
     }
 
     /// Returns the index range of all of a device's slots.
-    pub(super) fn all_of(number: DeviceNumber) -> RangeInclusive<(Self, CopyRef)> {
+    pub(super) fn all_of(number: DeviceNumber) -> SlotRange {
         let [first, last] = [Key(0, 0), Key(u32::MAX, u64::MAX)].map(|key| Self::with_key(number, key));
         (first, CopyRef::MIN)..=(last, CopyRef::MAX)
     }
 
     /// Returns the index range of this slot, or of all slots of its queue.
-    pub(super) fn copies(self, any_key: bool) -> RangeInclusive<(Self, CopyRef)> {
+    pub(super) fn copies(self, any_key: bool) -> SlotRange {
         let (first, last) = self.key().range(any_key);
         (Self::with_key(self.number, first), CopyRef::MIN)..=(Self::with_key(self.number, last), CopyRef::MAX)
     }

@@ -238,6 +238,7 @@ impl Messages {
             self.tracking.versions.update(version, msg_id, now.wall_ms, |head| {
                 head.is_running = false;
                 head.is_cancelled = true;
+                head.cancelled_ms.get_or_insert(now.wall_ms);
             });
         }
         let ordinary = Version::of_arrival(msg_id);

@@ -63,6 +63,8 @@ pub(super) struct Head {
     /// Whether that has another cause than failures.
     pub(super) is_blameless: bool,
     pub(super) is_cancelled: bool,
+    /// When it was first cancelled. Version 0.1.14 has not stored that.
+    pub(super) cancelled_ms: Option<u64>,
     /// Whether it has been rolled back.
     pub(super) is_recalled: bool,
     /// Whether it is a rollout that has completed, and so can be retried.

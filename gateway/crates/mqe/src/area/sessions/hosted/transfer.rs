@@ -26,7 +26,8 @@ impl Exchange<'_> {
         let id = self.registry.stored_id(number);
         let session = self.sessions.session(number);
         let mut out = Vec::new();
-        let deliveries = self.messages.export_deliveries(number);
+        let is_member = |group: &_| self.groups.has_now(group, &self.registry[number]);
+        let deliveries = self.messages.export_deliveries(number, is_member);
         if id.is_none() && session.is_none() && groups.is_empty() && deliveries.is_empty() {
             return out;
         }

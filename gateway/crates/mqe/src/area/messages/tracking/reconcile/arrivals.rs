@@ -15,12 +15,15 @@ use crate::area::messages::Messages;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt, Withheld};
 use crate::area::messages::tracking::record::{CopyRef, CopyState, Origin, Record};
-use crate::area::messages::tracking::replace::{Key, Slot};
+use crate::area::messages::tracking::replace::{Key, Slot, SlotRange};
 use crate::area::messages::tracking::results::ResultState;
 use crate::area::messages::tracking::versions::Head;
 
+/// The resolution of a put time, which is rounded down.
+const PUT_TIME_STEP_MS: u64 = 10;
+
 /// The length and the CRC-32 of a version's data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Checksum(pub(crate) u64);
 
 impl Checksum {
@@ -68,7 +71,8 @@ impl Tracking {
         let with_key = self.versions.with_key(Slot::new(DeviceNumber::NONE, record).key());
         let latest_first = with_key.rev().filter_map(|version| Some((version, self.versions.get(version)?)));
         let is_same = |(_, head): &(Version, Head)| {
-            let had_ended = head.is_cancelled && put_ms > Some(head.changed_ms);
+            let latest_put_ms = put_ms.map(|ms| ms + PUT_TIME_STEP_MS);
+            let had_ended = head.is_cancelled && latest_put_ms > head.cancelled_ms.or(Some(head.changed_ms));
             self.has_brought_data_of(record, *head)
                 && head.subject.is_some_and(|it| it.address == record.address)
                 && !had_ended
@@ -159,16 +163,35 @@ impl Tracking {
 
     /// Lets the finished copies that have come from a peer, or gone to one, outrank nothing. A rollback overrules them.
     pub(super) fn forget_moves(&mut self, slot: Slot) {
-        let has_moved = |at: &CopyRef| {
-            let Some((record, copy)) = self.records.get(at.record).zip(self.records.copy_at(*at)) else {
-                return false;
-            };
-            copy.state == CopyState::Moved || self.is_brought(record) && !copy.state.is_pending()
-        };
-        let copies = self.records.replaceable.range(slot.copies(false)).map(|(_, at)| *at);
-        for at in Vec::from_iter(copies.filter(has_moved)) {
-            self.records.forget_replaceable(slot, at);
+        self.forget_brought(slot.copies(false));
+        self.forget_departed(slot);
+    }
+
+    /// Does that for those that have come from a peer, so that their records can be deleted.
+    fn forget_brought(&mut self, range: SlotRange) {
+        self.forget_copies(range, |tracking, record, state| {
+            tracking.is_brought(record) && !state.is_pending()
+        });
+    }
+
+    /// Does that for those that have gone to a peer.
+    pub(in crate::area::messages::tracking) fn forget_departed(&mut self, slot: Slot) {
+        self.forget_copies(slot.copies(false), |_, _, state| state == CopyState::Moved);
+    }
+
+    fn forget_copies(&mut self, range: SlotRange, is_selected: fn(&Self, &Record, CopyState) -> bool) {
+        for (slot, at) in Vec::from_iter(self.records.replaceable.range(range).copied()) {
+            if let Some((record, copy)) = self.records.get(at.record).zip(self.records.copy_at(at))
+                && is_selected(self, record, copy.state)
+            {
+                self.records.forget_replaceable(slot, at);
+            }
         }
+    }
+
+    /// Releases the records that say what a device has brought, once it is removed or served by a peer.
+    pub(crate) fn on_device_gone(&mut self, number: DeviceNumber) {
+        self.forget_brought(Slot::all_of(number));
     }
 
     /// Records that a device's version is unknown, because it gets or has got one at a peer.

@@ -111,11 +111,14 @@ impl Tracking {
         }
         // A previous version becomes current again only if the later one is taken back, and the device then needs it.
         let spares_previous = state != CopyState::Delivered && record.version().is_some();
+        // The peer may not deliver the copy. A device that returns says what it has, in time for its wave.
+        let is_at_peer = state == CopyState::Moved && !self.is_sharded;
         let is_covered = |&(version, head): &(Version, Head)| {
             !(spares_previous && head.is_previous)
                 && head.subject.is_some_and(|subject| record.put_time().compare(subject.put_time).is_gt())
                 && match self.versions.mark(version, number) {
                     Mark::Owed => true,
+                    Mark::Unserved if is_at_peer && head.is_running => false,
                     Mark::Unserved => head.is_in_use() && (!head.is_current || record.version().is_none()),
                     Mark::Served | Mark::Failed => false,
                 }
@@ -123,7 +126,7 @@ impl Tracking {
         let owable = self.versions.owable_with(Slot::new(number, record).key(), any_key);
         let receipt = match state {
             CopyState::Delivered => Receipt::None,
-            CopyState::Moved if !self.is_sharded => Receipt::Again,
+            _ if is_at_peer => Receipt::Again,
             _ => Receipt::Stopped,
         };
         let can_be_rolled_back = record.version().is_some();

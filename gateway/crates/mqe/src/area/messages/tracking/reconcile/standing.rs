@@ -193,7 +193,7 @@ impl Tracking {
         };
         let is_recent = |record: &&Record| {
             record.put_time().compare(since).is_ge()
-                || wanted.is_some_and(|(_, head)| self.has_brought_data_of(record, head))
+                || wanted.or(missed).is_some_and(|(_, head)| self.has_brought_data_of(record, head))
         };
         let confirmed = self.last_confirmed_in(Slot::with_key(number, key)).map(|(_, record)| record);
         let in_use = self.versions.in_use_with(key, false).map(|(_, head)| head);

@@ -1,0 +1,116 @@
+//! Continues a rollout for a device that moves to a peer before its turn or its result.
+//!
+//! The peer's [counterpart](super::arrivals) takes the place of the rollout that the device has left: it owes the device a copy, and
+//! judges the copy that the device has brought.
+
+use serde::{Deserialize, Serialize};
+
+use crate::DeviceName;
+use crate::area::common::{DeviceNumber, Version};
+use crate::area::messages::tracking::Tracking;
+use crate::area::messages::tracking::extras::Selection;
+use crate::area::messages::tracking::marks::{Mark, Withheld};
+use crate::area::messages::tracking::record::{FIRST_ID, LAST_ID, Record};
+use crate::area::messages::tracking::replace::Slot;
+use crate::area::messages::tracking::versions::Head;
+
+/// What a moving device's old gateway says about a version that the device lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(in crate::area::messages::tracking) enum Lack {
+    /// The device should get it, and no copy will follow.
+    Missed,
+    /// It is halted, or its copy follows when the halt ends.
+    Withheld,
+}
+
+impl Tracking {
+    /// Iterates over a record of each version that a device has yet to get from a rollout, or has missed.
+    pub(in crate::area::messages::tracking) fn lacked_versions(
+        &self,
+        number: DeviceNumber,
+        is_member: impl Fn(&DeviceName) -> bool,
+    ) -> impl Iterator<Item = (&Record, Lack)> {
+        let keys = self.versions.keys().take_while(|_| !self.is_sharded);
+        let versions = keys.flat_map(|key| self.versions.owable_with(key, false));
+        versions.filter_map(move |(version, head)| {
+            let is_lacked = match self.mark(version, number) {
+                Mark::Unserved => head.is_running,
+                Mark::Owed => head.is_running || self.is_missed(head),
+                Mark::Served | Mark::Failed => false,
+            };
+            let group = head.subject?.address;
+            if !is_lacked || !is_member(&group) {
+                return None;
+            }
+
+            let mut records = self.records.with_msg_id(head.msg_id, FIRST_ID).map(|(_, record)| record);
+            let record = records.rfind(|record| record.address == group)?;
+            let is_withheld = head.is_halted || self.versions.withheld(version, number) != Withheld::No;
+            Some((record, if is_withheld { Lack::Withheld } else { Lack::Missed }))
+        })
+    }
+
+    /// Makes an arriving device owed a version that it lacks, unless a release will reach it anyway. Returns whether the version is
+    /// remembered under the peer's MsgId, because this gateway has none for it.
+    pub(in crate::area::messages::tracking) fn import_lack(
+        &mut self,
+        record: &Record,
+        lack: Lack,
+        number: DeviceNumber,
+        now_ms: u64,
+    ) -> bool {
+        if let Some((version, head)) = self.counterpart(record) {
+            let expiry_ms = record.extras.as_ref().and_then(|extras| extras.expiry_ms);
+            self.owe_counterpart(version, Head { expiry_ms, ..head }, number);
+            return false;
+        }
+
+        let key = Slot::new(number, record).key();
+        let is_own = |(_, head): (Version, Head)| head.subject.is_some_and(|it| it.address == record.address);
+        if lack == Lack::Withheld || self.versions.in_use_with(key, false).any(is_own) {
+            return false;
+        }
+        let version = Version::of_arrival(record.msg_id);
+        self.versions.supersede(version, record, now_ms);
+        self.versions.set_mark(version, number, Mark::Owed);
+        true
+    }
+
+    fn owe_counterpart(&mut self, version: Version, head: Head, number: DeviceNumber) {
+        let is_last_wave = |id| self.selection(id) == Some((version, Selection::All));
+        let has_further_wave = head.is_running && !self.releases_of(version).any(is_last_wave);
+        // A retained version reaches every member when it completes, and is compared on arrival after that.
+        if head.is_retained || has_further_wave || self.mark(version, number) != Mark::Unserved {
+            return;
+        }
+
+        if head.is_running {
+            self.requested.insert(version);
+        } else if !head.is_superseded {
+            self.versions.update(version, head.msg_id, head.changed_ms, |own| {
+                own.is_superseded = true;
+                own.expiry_ms = head.expiry_ms;
+            });
+        }
+        self.versions.set_mark(version, number, Mark::Owed);
+    }
+
+    /// Iterates over the records of the copies that devices have brought since a rollout began, each with the wave that it joined.
+    pub(in crate::area::messages::tracking) fn brought_into_waves(
+        &self,
+        version: Version,
+    ) -> impl Iterator<Item = (u8, &Record)> {
+        let checksum = self.versions.get(version).and_then(|head| head.checksum);
+        let same_data =
+            checksum.into_iter().flat_map(|it| self.records.from_peers.range((it, FIRST_ID)..=(it, LAST_ID)));
+        same_data.filter_map(move |(_, id)| {
+            let record = self.records.get(*id)?;
+            if self.counterpart(record)?.0 != version {
+                return None;
+            }
+            let earlier = self.releases_of(version).take_while(|release| release < id);
+            Some((earlier.filter_map(|release| self.records.get(release)?.wave()).max()?, record))
+        })
+    }
+}
