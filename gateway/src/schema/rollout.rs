@@ -70,6 +70,12 @@ pub(crate) struct WaveReport {
     /// Whether a device whose copy was dropped has asked for a message since, and is about to get another copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_requested: bool,
+    /// Copies of the same data that devices have brought from a peer during the wave. They are in none of the other counts.
+    #[serde(default)]
+    pub(crate) brought: u64,
+    /// Those of them that have failed. They can pause the rollout too.
+    #[serde(default)]
+    pub(crate) brought_failed: u64,
 }
 
 /// The devices that a retry of a rollout concerns.
@@ -170,6 +176,8 @@ impl WaveReport {
                 retrying,
                 has_omitted,
                 is_requested,
+                brought,
+                brought_failed,
                 ..
             } = counts.get(index).copied().unwrap_or_default();
             let name = waves.get(index).map(ToString::to_string).unwrap_or_default();
@@ -183,6 +191,8 @@ impl WaveReport {
                 retrying,
                 has_omitted,
                 is_requested,
+                brought,
+                brought_failed,
             }
         };
         (0..waves.len().max(counts.len())).map(report).collect()
@@ -194,6 +204,8 @@ impl WaveReport {
         counts.retrying = self.retrying;
         counts.has_omitted = self.has_omitted;
         counts.is_requested = self.is_requested;
+        counts.brought = self.brought;
+        counts.brought_failed = self.brought_failed;
         counts
     }
 
@@ -209,5 +221,7 @@ impl WaveReport {
         self.retrying += other.retrying;
         self.has_omitted |= other.has_omitted;
         self.is_requested |= other.is_requested;
+        self.brought += other.brought;
+        self.brought_failed += other.brought_failed;
     }
 }

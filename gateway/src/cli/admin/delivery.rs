@@ -362,8 +362,11 @@ fn format_report(report: &DeliveryReport) -> String {
     for (index, (name, wave)) in names.iter().zip(&report.waves).enumerate() {
         let retrying =
             if wave.retrying > 0 { format!(", {} being retried", wave.retrying) } else { String::new() };
-        let progress =
+        let mut progress =
             format!("{} of {} succeeded, {} failed{retrying}", wave.succeeded, wave.copies, wave.failed);
+        if wave.brought > 0 {
+            progress += &format!("; {} of {} from a peer failed", wave.brought_failed, wave.brought);
+        }
         pairs.push((name, if index < released { progress } else { "not released".to_owned() }));
     }
     format_pairs(&pairs) + "\n"

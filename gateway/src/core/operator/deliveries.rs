@@ -146,8 +146,6 @@ impl Core {
         view.results.ok_or(OperationError::NothingToRetry(msg_id))?;
         let is_hub = !self.placement.has_whole_fleet();
         let counts = if is_hub { fleet } else { Some(self.predict_retry(msg_id)?) };
-        let wave_failures: u64 = view.waves.iter().map(|wave| wave.failed).sum();
-        let refused = view.counts[CopyState::DeadLettered] + view.counts[CopyState::Discarded];
         let devices = match counts {
             None => "any devices".to_owned(),
             Some(RetryReport { retried: retried @ 1.., .. }) => human::count(retried, "device"),
@@ -156,7 +154,7 @@ impl Core {
             Some(_) if is_hub => {
                 return Ok(format!("no device has a failed or missing result for message {msg_id}"));
             }
-            Some(_) if wave_failures > refused => {
+            Some(_) if view.waves.iter().any(|wave| wave.brought_failed > 0) => {
                 return Err(OperationError::FailuresBrought(msg_id));
             }
             Some(_) if view.counts[CopyState::Moved] > 0 => {

@@ -122,9 +122,10 @@ fn failure_of_a_copy_that_has_moved_halts_the_peers_rollout() {
         }
         assert_eq!(report_result(new, "SHOP1", &first, "failed"), 204);
 
-        new.wait_until_problem("1 of the 2 devices in wave 1 failed");
+        new.wait_until_problem("1 of the 3 devices in wave 1 failed");
         wait_for_report(new, &id, "/counts/cancelled", 1);
         assert_eq!(["SHOP2", "SHOP8", "SHOP9"].map(|shop| received(new, shop).concat()), ["", "", ""]);
+        succeeds(new, &format!("deliveries show {id}"), "1 of 2 from a peer failed");
         fails(new, &format!("deliveries retry {id}"), "`deliveries resume`");
 
         succeeds(new, &format!("deliveries resume {id}"), "");
@@ -147,4 +148,38 @@ fn failure_from_before_the_move_does_not_halt_the_peers_rollout() {
     move_shop(&peers, "SHOP1 SHOP2");
     answer(new, "SHOP9", &id, "applied");
     wait_for_report(new, &id, "/is_current", true);
+}
+
+#[test]
+fn failure_of_a_copy_that_has_moved_ends_with_a_resend() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    let first = start_rollout(old, "list");
+    let options = format!("{RETAIN} {RESULT} --property mqe_wave_failures=30");
+    let id = start_with_pilot(new, "SHOP9", &options);
+    answer(new, "SHOP9", &id, "applied");
+    wait_for_report(new, &id, "/is_current", true);
+    move_shop(&peers, "SHOP1 SHOP2 SHOP3");
+    answer(new, "SHOP1", &first, "failed");
+    new.wait_until_problem("1 of the 3 devices in wave 2 failed");
+
+    succeeds(new, &format!("deliveries resume {id}"), "");
+    wait_for_report(new, &id, "/is_current", true);
+    succeeds(new, "deliveries resend SHOP1", "again");
+    answer(new, "SHOP1", &id, "applied");
+    assert_eq!(report(new, &id)["waves"][1]["brought_failed"], 0);
+}
+
+#[test]
+fn shop_is_not_named_while_a_later_rollout_to_another_of_its_groups_is_on_its_way() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    let id = start_with_pilot(old, "SHOP1", KEY);
+    move_shop(&peers, "SHOP2");
+    wait_until_uncovered(new, &id, "SHOP2");
+
+    succeeds(new, "groups add north SHOP2 SHOP9 && gw groups add first SHOP9", "");
+    succeeds(new, &format!("send /north PRICES --empty {KEY} --property mqe_waves=first,100%"), "");
+    wait::until("the end of the problem", TIMEOUT, || new.problems().is_empty().then_some(()));
+    assert_eq!(standing(new, "SHOP2"), Value::Null);
 }

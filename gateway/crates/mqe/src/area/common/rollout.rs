@@ -47,6 +47,10 @@ pub struct WaveCounts {
     pub has_omitted: bool,
     /// Whether a device whose copy was dropped has asked for a message since.
     pub is_requested: bool,
+    /// The copies of the same data that devices have brought from a peer. They are in none of the other counts.
+    pub brought: u64,
+    /// Those of them that have failed.
+    pub brought_failed: u64,
 }
 
 /// The state of a rollout.
@@ -347,12 +351,19 @@ impl Rollout {
     /// Halts it if any wave has too many failures, and returns whether one has.
     fn halt_on_failures(&mut self, counts: &[WaveCounts], is_complete: bool) -> bool {
         for wave in self.progress.accepted + 1..=self.progress.released {
-            let WaveCounts { mut copies, retrying, .. } = counts_of(wave, counts);
+            let WaveCounts { mut copies, retrying, brought, brought_failed, .. } = counts_of(wave, counts);
             if self.progress.has_ended || self.progress.was_halted || !is_complete {
                 copies = copies.max(self.last_size(wave));
             }
-            let failed = self.failures_in(wave, counts);
-            if failed * 100 > copies * u64::from(self.failure_percent) {
+            let mut failed = self.failures_in(wave, counts);
+            let is_too_many =
+                |failed: u64, copies: u64| failed * 100 > copies * u64::from(self.failure_percent);
+            // A peer's copies can halt a wave, but must not dilute the failures of its pilots.
+            if !is_too_many(failed, copies) {
+                failed += brought_failed;
+                copies += brought;
+            }
+            if is_too_many(failed, copies) {
                 if self.progress.is_watched {
                     self.progress.ends_halted = true;
                     return true;

@@ -31,6 +31,22 @@ fn assert_halts(rollout: &mut Rollout) {
 }
 
 #[test]
+fn copies_from_a_peer_can_halt_a_wave_but_neither_pass_nor_save_it() {
+    let outcome = |own, brought, brought_failed| {
+        let mut rollout = start("pilot,100%");
+        review(&mut rollout, &[WaveCounts { brought, brought_failed, ..WaveCounts::from_array(own) }], 0);
+        (rollout.pause(), rollout.progress.passed)
+    };
+    let halt = |failed, copies| (Some(Pause::Failures { wave: 1, failed, copies }), 0);
+    let waiting = [1, 0, 0, 0, 1];
+    assert_eq!(outcome(waiting, 20, 0), (None, 0));
+    assert_eq!(outcome(waiting, 20, 2), (None, 0));
+    assert_eq!(outcome(waiting, 20, 3), halt(3, 21));
+    assert_eq!(outcome([1, 0, 1, 0, 0], 20, 0), halt(1, 1));
+    assert_eq!(outcome([20, 20, 0, 0, 0], 1, 1), (None, 1));
+}
+
+#[test]
 fn waves_are_checked() {
     for valid in ["100%", "pilot, 10%,100%", "/pilot,north,1%,99%,100%"] {
         assert!(valid.parse::<Waves>().is_ok(), "{valid}");

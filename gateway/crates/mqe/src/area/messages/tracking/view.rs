@@ -246,29 +246,10 @@ impl Tracking {
             view.add(record, self.record_of_put(record));
             rollout = record.wave().and(record.version()).or(rollout);
         }
-        for (wave, record) in rollout.into_iter().flat_map(|version| self.brought_into_waves(version)) {
-            if let Some(sum) = view.waves.get_mut(usize::from(wave)) {
-                let (succeeded, failed) = record.outcomes();
-                sum.copies += succeeded + failed;
-                sum.succeeded += succeeded;
-                sum.failed += failed;
-            }
+        if let Some(version) = rollout {
+            self.count_brought(version, &mut view.waves);
         }
         Some(view)
-    }
-}
-
-impl Record {
-    /// Returns the numbers of copies that a wave counts as successes and as failures.
-    fn outcomes(&self) -> (u64, u64) {
-        let counts = self.totals.counts;
-        let refused = if self.restores_failures() { 0 } else { counts[CopyState::DeadLettered] };
-        match self.extras.as_ref().filter(|extras| extras.result_s.is_some()).map(|extras| &extras.results) {
-            Some(results) => {
-                (results.applied, results.failed.iter().sum::<u64>() + results.missing + refused)
-            }
-            None => (counts[CopyState::Delivered], refused),
-        }
     }
 }
 
@@ -322,9 +303,12 @@ impl DeliveryView {
             sum.copies +=
                 waiting + counts[CopyState::Delivered] + if is_restored { 0 } else { dropped + refused };
             sum.copies += if extras.was_halted { counts[CopyState::Cancelled] } else { 0 };
-            let (succeeded, failed) = record.outcomes();
-            sum.succeeded += succeeded;
-            sum.failed += failed + if extras.continues_retry && !is_restored { dropped } else { 0 };
+            sum.succeeded +=
+                if extras.result_s.is_some() { results.applied } else { counts[CopyState::Delivered] };
+            sum.failed += results.failed.iter().sum::<u64>() + results.missing;
+            if !is_restored {
+                sum.failed += refused + if extras.continues_retry { dropped } else { 0 };
+            }
             sum.has_omitted |= extras.has_omitted;
             sum.unanswered += results.awaited;
             sum.waiting += waiting;

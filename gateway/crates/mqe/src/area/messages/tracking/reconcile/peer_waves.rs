@@ -1,16 +1,17 @@
 //! Continues a rollout for a device that moves to a peer before its turn or its result.
 //!
 //! The peer's [counterpart](super::arrivals) takes the place of the rollout that the device has left: it owes the device a copy, and
-//! judges the copy that the device has brought.
+//! halts if the copy that the device has brought fails.
 
 use serde::{Deserialize, Serialize};
+use store::Id;
 
 use crate::DeviceName;
-use crate::area::common::{DeviceNumber, Version};
+use crate::area::common::{DeviceNumber, Version, WaveCounts};
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Withheld};
-use crate::area::messages::tracking::record::{FIRST_ID, LAST_ID, Record};
+use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record};
 use crate::area::messages::tracking::replace::Slot;
 use crate::area::messages::tracking::versions::Head;
 
@@ -96,21 +97,45 @@ impl Tracking {
         self.versions.set_mark(version, number, Mark::Owed);
     }
 
-    /// Iterates over the records of the copies that devices have brought since a rollout began, each with the wave that it joined.
-    pub(in crate::area::messages::tracking) fn brought_into_waves(
+    /// Adds the copies that devices have brought since a rollout began, each to the wave that was the latest when it arrived.
+    pub(in crate::area::messages::tracking) fn count_brought(
         &self,
         version: Version,
-    ) -> impl Iterator<Item = (u8, &Record)> {
-        let checksum = self.versions.get(version).and_then(|head| head.checksum);
-        let same_data =
-            checksum.into_iter().flat_map(|it| self.records.from_peers.range((it, FIRST_ID)..=(it, LAST_ID)));
-        same_data.filter_map(move |(_, id)| {
-            let record = self.records.get(*id)?;
-            if self.counterpart(record)?.0 != version {
-                return None;
-            }
+        waves: &mut [WaveCounts],
+    ) {
+        let Some(checksum) = self.versions.get(version).and_then(|head| head.checksum) else { return };
+        for (_, id) in self.records.from_peers.range((checksum, FIRST_ID)..=(checksum, LAST_ID)) {
             let earlier = self.releases_of(version).take_while(|release| release < id);
-            Some((earlier.filter_map(|release| self.records.get(release)?.wave()).max()?, record))
-        })
+            let wave = earlier.filter_map(|release| self.records.get(release)?.wave()).max();
+            if let Some(record) = self.records.get(*id)
+                && self.counterpart(record).is_some_and(|(same, _)| same == version)
+                && let Some(sum) = wave.and_then(|wave| waves.get_mut(usize::from(wave)))
+            {
+                sum.brought +=
+                    CopyState::ALL.iter().map(|(state, _)| record.totals.counts[*state]).sum::<u64>();
+                sum.brought_failed += self.count_standing_failures(*id, record);
+            }
+        }
+    }
+
+    /// Counts the failures in a peer's record, apart from those that a resend or a later message has made up for.
+    fn count_standing_failures(&self, id: Id, record: &Record) -> u64 {
+        let results = record.extras.as_ref().map(|extras| &extras.results);
+        let has_failed_result =
+            results.is_some_and(|it| it.missing > 0 || it.failed.iter().any(|count| *count > 0));
+        if !has_failed_result && record.totals.counts[CopyState::DeadLettered] == 0 {
+            return 0;
+        }
+
+        let is_standing = |copy: &DeviceCopy| {
+            let last = || self.last_confirmed_in(Slot::new(copy.number, record));
+            match copy.result.state() {
+                Some(result) => {
+                    result.is_failure() && last().is_some_and(|(_, it)| it.msg_id == record.msg_id)
+                }
+                None => copy.state == CopyState::DeadLettered && copy.is_replaceable,
+            }
+        };
+        self.records.copies(CopyRef::all_in(id)).filter(|(.., copy)| is_standing(copy)).count() as u64
     }
 }

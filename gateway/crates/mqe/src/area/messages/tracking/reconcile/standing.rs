@@ -173,9 +173,16 @@ impl Tracking {
         let offered =
             self.versions.in_use_with(key, false).filter(|(it, head)| self.is_for(*it, head, device));
         let offered = latest_for(offered, device, is_member);
+        let awaits_later = |missed: &Head| {
+            let running = self.versions.in_use_with(key, false).filter(|(it, head)| {
+                head.is_running && !head.is_halted && self.versions.mark(*it, number) == Mark::Unserved
+            });
+            latest_for(running, device, is_member).is_some_and(|(_, it)| it.put_time() > missed.put_time())
+        };
         let is_missed = |(version, head): &(Version, Head)| {
             self.versions.mark(*version, number) == Mark::Owed
                 && self.is_missed(*head)
+                && !awaits_later(head)
                 && offered.is_none_or(|(_, offered)| offered.put_time() < head.put_time())
         };
         let missed = latest_for(self.versions.owable_with(key, false).filter(is_missed), device, is_member);
