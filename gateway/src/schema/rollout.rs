@@ -70,10 +70,10 @@ pub(crate) struct WaveReport {
     /// Whether a device whose copy was dropped has asked for a message since, and is about to get another copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_requested: bool,
-    /// Copies of the same data that devices have brought from a peer during the wave. They are in none of the other counts.
+    /// In the latest wave: the devices that have brought the same data from a peer. They are in none of the other counts.
     #[serde(default)]
     pub(crate) brought: u64,
-    /// Those of them that have failed. They can pause the rollout too.
+    /// Those of them at which it has failed since. They can pause the rollout too.
     #[serde(default)]
     pub(crate) brought_failed: u64,
 }

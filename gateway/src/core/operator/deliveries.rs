@@ -143,7 +143,10 @@ impl Core {
         verb: &str,
     ) -> Result<String, OperationError> {
         let view = self.stores.area.delivery(msg_id)?;
-        view.results.ok_or(OperationError::NothingToRetry(msg_id))?;
+        let has_brought_failure = view.waves.iter().any(|wave| wave.brought_failed > 0);
+        if view.results.is_none() && !has_brought_failure {
+            return Err(OperationError::NothingToRetry(msg_id));
+        }
         let is_hub = !self.placement.has_whole_fleet();
         let counts = if is_hub { fleet } else { Some(self.predict_retry(msg_id)?) };
         let devices = match counts {
@@ -154,9 +157,7 @@ impl Core {
             Some(_) if is_hub => {
                 return Ok(format!("no device has a failed or missing result for message {msg_id}"));
             }
-            Some(_) if view.waves.iter().any(|wave| wave.brought_failed > 0) => {
-                return Err(OperationError::FailuresBrought(msg_id));
-            }
+            Some(_) if has_brought_failure => return Err(OperationError::FailuresBrought(msg_id)),
             Some(_) if view.counts[CopyState::Moved] > 0 => {
                 return Err(OperationError::FailuresMoved(msg_id));
             }

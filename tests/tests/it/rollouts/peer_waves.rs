@@ -161,13 +161,10 @@ fn failure_of_a_copy_that_has_moved_ends_with_a_resend() {
     wait_for_report(new, &id, "/is_current", true);
     move_shop(&peers, "SHOP1 SHOP2 SHOP3");
     answer(new, "SHOP1", &first, "failed");
-    new.wait_until_problem("1 of the 3 devices in wave 2 failed");
-
-    succeeds(new, &format!("deliveries resume {id}"), "");
-    wait_for_report(new, &id, "/is_current", true);
+    wait_for_report(new, &id, "/waves/1/brought_failed", 1);
     succeeds(new, "deliveries resend SHOP1", "again");
     answer(new, "SHOP1", &id, "applied");
-    assert_eq!(report(new, &id)["waves"][1]["brought_failed"], 0);
+    assert_eq!((&report(new, &id)["waves"][1]["brought_failed"], new.problems()), (&json!(0), String::new()));
 }
 
 #[test]
@@ -182,4 +179,18 @@ fn shop_is_not_named_while_a_later_rollout_to_another_of_its_groups_is_on_its_wa
     succeeds(new, &format!("send /north PRICES --empty {KEY} --property mqe_waves=first,100%"), "");
     wait::until("the end of the problem", TIMEOUT, || new.problems().is_empty().then_some(()));
     assert_eq!(standing(new, "SHOP2"), Value::Null);
+}
+
+#[test]
+fn shops_that_have_applied_the_list_before_their_move_count_and_those_that_have_left_do_not() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    let first = start_rollout(old, "list");
+    let id = start_with_pilot(new, "SHOP9", &format!("{RETAIN} {RESULT}"));
+    answer(old, "SHOP1", &first, "applied");
+    move_shop(&peers, "SHOP1 SHOP2 SHOP3");
+    wait_for_report(new, &id, "/waves/0/brought", 3);
+    peers.move_device(1, "SHOP3 --to GATE1").assert_success();
+    answer(new, "SHOP2", &first, "failed");
+    new.wait_until_problem("1 of the 3 devices in wave 1 failed");
 }

@@ -47,9 +47,9 @@ pub struct WaveCounts {
     pub has_omitted: bool,
     /// Whether a device whose copy was dropped has asked for a message since.
     pub is_requested: bool,
-    /// The copies of the same data that devices have brought from a peer. They are in none of the other counts.
+    /// In the latest wave: the devices that have brought the same data from a peer. They are in none of the other counts.
     pub brought: u64,
-    /// Those of them that have failed.
+    /// Those of them at which it has failed since.
     pub brought_failed: u64,
 }
 
@@ -95,6 +95,8 @@ struct Progress {
     earlier_failures: u64,
     /// The wave in which the last retry counts, and how many of its devices had failed in waves that passed all the same.
     tolerated_retries: (u8, u64),
+    /// The failures of copies from a peer that have not halted it. `None` until the first review after its start or a resume.
+    tolerated_brought: Option<u64>,
     /// Whether the stores have been told to withdraw its waiting copies.
     is_halted: bool,
     /// Whether it has ever been halted. Its waves then keep their sizes, because the withdrawn copies leave them when the halt
@@ -348,39 +350,55 @@ impl Rollout {
         self.progress.wave_sizes.get(usize::from(wave) - 1).copied().unwrap_or(0)
     }
 
-    /// Halts it if any wave has too many failures, and returns whether one has.
-    fn halt_on_failures(&mut self, counts: &[WaveCounts], is_complete: bool) -> bool {
-        for wave in self.progress.accepted + 1..=self.progress.released {
-            let WaveCounts { mut copies, retrying, brought, brought_failed, .. } = counts_of(wave, counts);
+    fn is_too_many(&self, failed: u64, copies: u64) -> bool {
+        failed * 100 > copies * u64::from(self.failure_percent)
+    }
+
+    /// Returns the first wave with too many failures, with those and its size.
+    fn find_failed_wave(&self, counts: &[WaveCounts], is_complete: bool) -> Option<(u8, u64, u64)> {
+        (self.progress.accepted + 1..=self.progress.released).find_map(|wave| {
+            let mut copies = counts_of(wave, counts).copies;
             if self.progress.has_ended || self.progress.was_halted || !is_complete {
                 copies = copies.max(self.last_size(wave));
             }
-            let mut failed = self.failures_in(wave, counts);
-            let is_too_many =
-                |failed: u64, copies: u64| failed * 100 > copies * u64::from(self.failure_percent);
-            // A peer's copies can halt a wave, but must not dilute the failures of its pilots.
-            if !is_too_many(failed, copies) {
-                failed += brought_failed;
-                copies += brought;
-            }
-            if is_too_many(failed, copies) {
-                if self.progress.is_watched {
-                    self.progress.ends_halted = true;
-                    return true;
-                }
-                if self.is_completed() {
-                    self.reopen();
-                }
-                let is_reported = std::mem::take(&mut self.progress.is_provisional)
-                    || self.progress.is_retrying && retrying > 0;
-                self.progress.owes_report |= !is_reported;
-                self.progress.was_paused_by_request |= self.progress.pause == Some(Pause::Requested);
-                self.progress.pause = Some(Pause::Failures { wave, failed, copies });
-                self.progress.is_retrying = retrying > 0;
-                return true;
-            }
+            let failed = self.failures_in(wave, counts);
+            self.is_too_many(failed, copies).then_some((wave, failed, copies))
+        })
+    }
+
+    /// Does that for the copies from a peer, which belong to no wave, and so are measured against all devices that have been sent the
+    /// data. Only a new failure counts, because that number falls as devices leave or take later messages.
+    fn judge_brought(&mut self, counts: &[WaveCounts]) -> Option<(u8, u64, u64)> {
+        let failed = counts.iter().map(|wave| wave.brought_failed).sum();
+        let copies = counts.iter().map(|wave| wave.copies + wave.brought).sum();
+        let has_new_failure = self.progress.tolerated_brought.is_some_and(|tolerated| failed > tolerated);
+        if has_new_failure && self.is_too_many(failed, copies) {
+            return Some((self.progress.released, failed, copies));
         }
-        false
+        self.progress.tolerated_brought = Some(failed);
+        None
+    }
+
+    /// Halts it if it has too many failures, and returns whether it has.
+    fn halt_on_failures(&mut self, counts: &[WaveCounts], is_complete: bool) -> bool {
+        let found = self.find_failed_wave(counts, is_complete).or_else(|| self.judge_brought(counts));
+        let Some((wave, failed, copies)) = found else { return false };
+        if self.progress.is_watched {
+            self.progress.ends_halted = true;
+            return true;
+        }
+        if self.is_completed() {
+            self.reopen();
+        }
+
+        let retrying = counts_of(wave, counts).retrying;
+        let is_reported =
+            std::mem::take(&mut self.progress.is_provisional) || self.progress.is_retrying && retrying > 0;
+        self.progress.owes_report |= !is_reported;
+        self.progress.was_paused_by_request |= self.progress.pause == Some(Pause::Requested);
+        self.progress.pause = Some(Pause::Failures { wave, failed, copies });
+        self.progress.is_retrying = retrying > 0;
+        true
     }
 
     /// Judges the released waves by their counts, which must be complete. `default_minimum` applies unless the message has its
@@ -480,6 +498,7 @@ impl Rollout {
                 if has_paused_itself {
                     self.progress.passed = self.progress.released;
                     self.progress.accepted = self.progress.released;
+                    self.progress.tolerated_brought = None;
                 }
                 self.end_pause(now_ms);
             }

@@ -30,11 +30,39 @@ fn assert_halts(rollout: &mut Rollout) {
     assert_eq!(step(rollout), Some(Audience::Nobody));
 }
 
+fn review_with_brought(rollout: &mut Rollout, own: [u64; 5], brought: u64, brought_failed: u64) {
+    review(rollout, &[WaveCounts { brought, brought_failed, ..WaveCounts::from_array(own) }], 0);
+}
+
+#[test]
+fn only_a_new_failure_of_a_peers_copy_halts_and_it_does_so_also_after_a_resume() {
+    let mut rollout = start("pilot,100%");
+    let mut is_paused_after = |is_resumed, brought, brought_failed| {
+        if is_resumed {
+            rollout.apply_request(RolloutRequest::Resume, 0);
+        }
+        review_with_brought(&mut rollout, [1, 0, 0, 0, 1], brought, brought_failed);
+        rollout.pause().is_some()
+    };
+    assert!(!is_paused_after(false, 20, 0));
+    assert!(!is_paused_after(false, 20, 1));
+    assert!(!is_paused_after(false, 2, 1));
+    assert!(is_paused_after(false, 2, 2));
+    assert!(!is_paused_after(true, 5, 2));
+    assert_eq!(step(&mut rollout), Some(Audience::Percent(100)));
+    let waiting = WaveCounts::from_array([1, 0, 0, 0, 1]);
+    for brought_failed in [2, 3] {
+        review(&mut rollout, &[waiting, WaveCounts { brought: 5, brought_failed, ..waiting }], 0);
+    }
+    assert_eq!(rollout.pause(), Some(Pause::Failures { wave: 2, failed: 3, copies: 7 }));
+}
+
 #[test]
 fn copies_from_a_peer_can_halt_a_wave_but_neither_pass_nor_save_it() {
     let outcome = |own, brought, brought_failed| {
         let mut rollout = start("pilot,100%");
-        review(&mut rollout, &[WaveCounts { brought, brought_failed, ..WaveCounts::from_array(own) }], 0);
+        review_with_brought(&mut rollout, [1, 0, 0, 0, 1], brought, 0);
+        review_with_brought(&mut rollout, own, brought, brought_failed);
         (rollout.pause(), rollout.progress.passed)
     };
     let halt = |failed, copies| (Some(Pause::Failures { wave: 1, failed, copies }), 0);

@@ -246,8 +246,8 @@ impl Tracking {
             view.add(record, self.record_of_put(record));
             rollout = record.wave().and(record.version()).or(rollout);
         }
-        if let Some(version) = rollout {
-            self.count_brought(version, &mut view.waves);
+        if let Some((version, latest)) = rollout.zip(view.waves.last_mut()) {
+            self.count_brought(version, latest);
         }
         Some(view)
     }

@@ -97,22 +97,14 @@ impl Tracking {
         self.versions.set_mark(version, number, Mark::Owed);
     }
 
-    /// Adds the copies that devices have brought since a rollout began, each to the wave that was the latest when it arrived.
-    pub(in crate::area::messages::tracking) fn count_brought(
-        &self,
-        version: Version,
-        waves: &mut [WaveCounts],
-    ) {
+    /// Adds the devices here whose waiting or last confirmed message is a peer's copy of a rollout's data.
+    pub(in crate::area::messages::tracking) fn count_brought(&self, version: Version, sum: &mut WaveCounts) {
         let Some(checksum) = self.versions.get(version).and_then(|head| head.checksum) else { return };
         for (_, id) in self.records.from_peers.range((checksum, FIRST_ID)..=(checksum, LAST_ID)) {
-            let earlier = self.releases_of(version).take_while(|release| release < id);
-            let wave = earlier.filter_map(|release| self.records.get(release)?.wave()).max();
             if let Some(record) = self.records.get(*id)
                 && self.counterpart(record).is_some_and(|(same, _)| same == version)
-                && let Some(sum) = wave.and_then(|wave| waves.get_mut(usize::from(wave)))
             {
-                sum.brought +=
-                    CopyState::ALL.iter().map(|(state, _)| record.totals.counts[*state]).sum::<u64>();
+                sum.brought += u64::from(record.totals.replaceable);
                 sum.brought_failed += self.count_standing_failures(*id, record);
             }
         }
