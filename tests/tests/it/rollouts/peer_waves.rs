@@ -2,7 +2,7 @@
 
 use super::missed::wait_for_list;
 use super::peers::{answer, move_shop, standing, start_peers, start_rollout};
-use super::replaced::end;
+use super::replaced::{ONE_WAVE, end};
 use super::versions::{put_at_peer, put_with_options_at_peer, received};
 use super::*;
 
@@ -193,4 +193,55 @@ fn shops_that_have_applied_the_list_before_their_move_count_and_those_that_have_
     peers.move_device(1, "SHOP3 --to GATE1").assert_success();
     answer(new, "SHOP2", &first, "failed");
     new.wait_until_problem("1 of the 3 devices in wave 1 failed");
+}
+
+#[test]
+fn shop_that_returns_after_the_peer_has_stopped_its_copy_still_gets_the_list() {
+    for ending in ["resume", "cancel"] {
+        let peers = start_peers();
+        let [old, new] = &peers.gateways;
+        let stopped = start_with_pilot(new, "SHOP9", &format!("{KEY} {RESULT}"));
+        let id = put_with_options_at_peer(old, "PRICES", "list", &format!("{KEY} {ONE_WAVE}"), 3);
+        if ending == "resume" {
+            answer(new, "SHOP9", &stopped, "failed");
+            new.wait_until_problem("in wave 1 failed");
+        } else {
+            end(new, "cancel", &stopped);
+        }
+        move_shop(&peers, "SHOP2");
+        assert_eq!(received(new, "SHOP2"), [""; 0]);
+        peers.move_device(1, "SHOP2 --to GATE1").assert_success();
+
+        assert_eq!(wait_for_list(old, "SHOP2"), ["list"], "{ending}");
+        if ending == "resume" {
+            succeeds(new, &format!("deliveries resume {stopped}"), "");
+            wait_for_report(new, &stopped, "/counts/moved", 1);
+        }
+        assert_eq!((received(old, "SHOP2").len(), &report(old, &id)["copies"]), (0, &json!(3)));
+    }
+}
+
+#[test]
+fn shop_is_named_if_its_list_has_failed_and_is_cancelled_with_nothing_current() {
+    for (options, fails_before_move) in [(KEY, false), (KEY, true), (RETAIN, false)] {
+        let peers = start_peers();
+        let [old, new] = &peers.gateways;
+        let first = start_rollout(old, "list");
+        let id = start_with_pilot(new, "SHOP9", &format!("{options} {RESULT}"));
+        answer(old, "SHOP2", &first, "applied");
+        if fails_before_move {
+            answer(old, "SHOP1", &first, "failed");
+        }
+        move_shop(&peers, "SHOP1 SHOP2");
+        if !fails_before_move {
+            answer(new, "SHOP1", &first, "failed");
+        }
+        assert_eq!(standing(new, "SHOP1")[3], "failed");
+
+        end(new, "cancel", &id);
+        new.wait_until_problem(&format!("{id} has ended, but stays at 1 device (SHOP1)"));
+        put_at_peer(new, "correction", 3);
+        assert_eq!(received(new, "SHOP1"), ["correction"]);
+        wait::until("the end of the problem", TIMEOUT, || new.problems().is_empty().then_some(()));
+    }
 }

@@ -95,7 +95,7 @@ struct Progress {
     earlier_failures: u64,
     /// The wave in which the last retry counts, and how many of its devices had failed in waves that passed all the same.
     tolerated_retries: (u8, u64),
-    /// The failures of copies from a peer that have not halted it. `None` until the first review after its start or a resume.
+    /// The failures, with those of copies from a peer, that have not halted it. `None` until the first review after its start or a resume.
     tolerated_brought: Option<u64>,
     /// Whether the stores have been told to withdraw its waiting copies.
     is_halted: bool,
@@ -366,10 +366,14 @@ impl Rollout {
         })
     }
 
-    /// Does that for the copies from a peer, which belong to no wave, and so are measured against all devices that have been sent the
+    /// Does that if copies from a peer have failed. They belong to no wave, so this judges all devices that have been sent the
     /// data. Only a new failure counts, because that number falls as devices leave or take later messages.
     fn judge_brought(&mut self, counts: &[WaveCounts]) -> Option<(u8, u64, u64)> {
-        let failed = counts.iter().map(|wave| wave.brought_failed).sum();
+        let mut failed = counts.iter().map(|wave| wave.brought_failed).sum();
+        if failed > 0 {
+            let judged = self.progress.accepted + 1..=self.progress.released;
+            failed += judged.map(|wave| self.failures_in(wave, counts)).sum::<u64>();
+        }
         let copies = counts.iter().map(|wave| wave.copies + wave.brought).sum();
         let has_new_failure = self.progress.tolerated_brought.is_some_and(|tolerated| failed > tolerated);
         if has_new_failure && self.is_too_many(failed, copies) {

@@ -71,6 +71,7 @@ fn copies_from_a_peer_can_halt_a_wave_but_neither_pass_nor_save_it() {
     assert_eq!(outcome(waiting, 20, 2), (None, 0));
     assert_eq!(outcome(waiting, 20, 3), halt(3, 21));
     assert_eq!(outcome([1, 0, 1, 0, 0], 20, 0), halt(1, 1));
+    assert_eq!(outcome([18, 17, 1, 0, 0], 2, 2), halt(3, 20));
     assert_eq!(outcome([20, 20, 0, 0, 0], 1, 1), (None, 1));
 }
 

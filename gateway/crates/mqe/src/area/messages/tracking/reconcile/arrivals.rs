@@ -89,7 +89,7 @@ impl Tracking {
     }
 
     /// Returns the counterpart of the last message with a key that a device has confirmed.
-    fn held_counterpart(&self, key: Key, number: DeviceNumber) -> Option<(Version, Head)> {
+    pub(super) fn held_counterpart(&self, key: Key, number: DeviceNumber) -> Option<(Version, Head)> {
         self.counterpart(self.last_confirmed_in(Slot::with_key(number, key))?.1)
     }
 

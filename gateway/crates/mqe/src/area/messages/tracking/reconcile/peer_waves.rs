@@ -21,12 +21,12 @@ use crate::area::messages::tracking::versions::Head;
 pub(in crate::area::messages::tracking) enum Lack {
     /// The device should get it, and no copy will follow.
     Missed,
-    /// It is halted, or its copy follows when the halt ends.
+    /// It is stopped there, or its copy follows when a halt ends.
     Withheld,
 }
 
 impl Tracking {
-    /// Iterates over a record of each version that a device has yet to get from a rollout, or has missed.
+    /// Iterates over a record of each version that a device has yet to get from a rollout, has missed, or has brought in vain.
     pub(in crate::area::messages::tracking) fn lacked_versions(
         &self,
         number: DeviceNumber,
@@ -34,7 +34,7 @@ impl Tracking {
     ) -> impl Iterator<Item = (&Record, Lack)> {
         let keys = self.versions.keys().take_while(|_| !self.is_sharded);
         let versions = keys.flat_map(|key| self.versions.owable_with(key, false));
-        versions.filter_map(move |(version, head)| {
+        let own = versions.filter_map(move |(version, head)| {
             let is_lacked = match self.mark(version, number) {
                 Mark::Unserved => head.is_running,
                 Mark::Owed => head.is_running || self.is_missed(head),
@@ -49,7 +49,15 @@ impl Tracking {
             let record = records.rfind(|record| record.address == group)?;
             let is_withheld = head.is_halted || self.versions.withheld(version, number) != Withheld::No;
             Some((record, if is_withheld { Lack::Withheld } else { Lack::Missed }))
-        })
+        });
+
+        // The gateway that has sent such a copy may not have stopped its version.
+        let latest = self.records.replaceable.range(Slot::all_of(number));
+        let stopped = latest.filter_map(|(_, at)| {
+            let record = self.records.get(at.record).filter(|it| self.is_brought(it) && !it.is_cancelled)?;
+            (self.records.copy_at(*at)?.state == CopyState::Cancelled).then_some((record, Lack::Withheld))
+        });
+        own.chain(stopped)
     }
 
     /// Makes an arriving device owed a version that it lacks, unless a release will reach it anyway. Returns whether the version is
@@ -81,12 +89,23 @@ impl Tracking {
     fn owe_counterpart(&mut self, version: Version, head: Head, number: DeviceNumber) {
         let is_last_wave = |id| self.selection(id) == Some((version, Selection::All));
         let has_further_wave = head.is_running && !self.releases_of(version).any(is_last_wave);
+        let Some(slot) = head.subject.map(|subject| Slot::with_key(number, subject.key)) else { return };
+        let has_left_with_copy =
+            self.is_assumed(version, number) && self.pending_in(slot.copies(false)).next().is_none();
+        let is_lacked = match self.mark(version, number) {
+            Mark::Unserved => !has_further_wave,
+            Mark::Served => has_left_with_copy,
+            Mark::Failed | Mark::Owed => false,
+        };
         // A retained version reaches every member when it completes, and is compared on arrival after that.
-        if head.is_retained || has_further_wave || self.mark(version, number) != Mark::Unserved {
+        if head.is_retained || !is_lacked {
             return;
         }
 
+        self.forget_departed(slot);
         if head.is_running {
+            let departed = self.records.departed(head.msg_id, number..=number).map(|(_, at, _)| at);
+            self.uncount(Vec::from_iter(departed));
             self.requested.insert(version);
         } else if !head.is_superseded {
             self.versions.update(version, head.msg_id, head.changed_ms, |own| {

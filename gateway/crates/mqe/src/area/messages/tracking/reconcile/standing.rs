@@ -58,6 +58,8 @@ pub struct VersionStanding {
     pub difference: Option<Difference>,
     /// The version that it lacks, if it is uncovered.
     pub(super) missed: Option<Version>,
+    /// The version whose data it has brought from a peer.
+    pub(super) brought: Option<Version>,
 }
 
 /// The effect of a rollback on the devices of one store.
@@ -188,7 +190,8 @@ impl Tracking {
         let missed = latest_for(self.versions.owable_with(key, false).filter(is_missed), device, is_member);
         let wanted = offered.filter(|_| missed.is_none());
         let held = self.versions.held(key, number);
-        let (_, head) = wanted.or(held).or(missed)?;
+        let brought = self.held_counterpart(key, number).filter(|_| held.is_none());
+        let (_, head) = wanted.or(held).or(missed).or(brought)?;
 
         // These copies include the messages that are neither retained nor released in waves.
         let since = wanted.or(missed).map(|(_, head)| head.put_time()).unwrap_or_default();
@@ -220,6 +223,7 @@ impl Tracking {
             wanted: wanted.map(|(_, head)| head.msg_id),
             difference: None,
             missed: None,
+            brought: brought.map(|(version, _)| version),
         };
 
         let counted = held.filter(|(version, head)| {

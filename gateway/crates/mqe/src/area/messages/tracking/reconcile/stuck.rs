@@ -74,6 +74,10 @@ impl Examination {
             (Difference::Stopped, Some(Difference::Stopped | Difference::Failed)) => {
                 standing.wanted == msg_id
             }
+            // A current version has a problem of its own for this device.
+            (Difference::Withdrawn, Some(Difference::Failed)) if standing.brought == Some(self.version) => {
+                standing.wanted.is_none()
+            }
             (Difference::Withdrawn, found) => {
                 matches!(found, Some(Difference::Withdrawn | Difference::Failed)) && standing.has == msg_id
             }
@@ -136,7 +140,7 @@ impl Tracking {
             Difference::Stranded => (None, &[Receipt::Held]),
             Difference::Uncovered => (Some(Mark::Owed), &[]),
             Difference::Starved => (None, &[]),
-            _ => (Some(Mark::Failed), &[]),
+            _ => (Some(Mark::Failed), &[Receipt::Again]),
         };
         let marked = mark.into_iter().flat_map(|mark| self.versions.devices_with(version, mark));
         let with_receipt = receipts.iter().flat_map(|receipt| self.versions.devices_with(version, *receipt));
