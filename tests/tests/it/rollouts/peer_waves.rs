@@ -22,12 +22,12 @@ fn wait_until_uncovered(gateway: &Service, id: &str, shop: &str) {
 
 #[test]
 fn shop_gets_the_peers_list_once_whichever_wave_is_running_there() {
-    for is_last_wave in [false, true] {
+    for (options, is_last_wave) in [(KEY, false), (KEY, true), (RETAIN, true)] {
         let peers = start_peers();
         let [old, new] = &peers.gateways;
         succeeds(new, "devices add SHOP8", "");
-        start_with_pilot(old, "SHOP1", KEY);
-        let id = start_with_pilot(new, "SHOP9", KEY);
+        start_with_pilot(old, "SHOP1", options);
+        let id = start_with_pilot(new, "SHOP9", options);
         if is_last_wave {
             assert_eq!(received(new, "SHOP9"), ["list"]);
             wait_for_report(new, &id, "/copies", 2);

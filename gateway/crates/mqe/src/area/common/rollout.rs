@@ -95,7 +95,7 @@ struct Progress {
     earlier_failures: u64,
     /// The wave in which the last retry counts, and how many of its devices had failed in waves that passed all the same.
     tolerated_retries: (u8, u64),
-    /// The failures, with those of copies from a peer, that have not halted it. `None` until the first review after its start or a resume.
+    /// The failures, with those of copies from a peer, that have not halted it. `None` until they are first counted.
     tolerated_brought: Option<u64>,
     /// Whether the stores have been told to withdraw its waiting copies.
     is_halted: bool,
@@ -369,11 +369,7 @@ impl Rollout {
     /// Does that if copies from a peer have failed. They belong to no wave, so this judges all devices that have been sent the
     /// data. Only a new failure counts, because that number falls as devices leave or take later messages.
     fn judge_brought(&mut self, counts: &[WaveCounts]) -> Option<(u8, u64, u64)> {
-        let mut failed = counts.iter().map(|wave| wave.brought_failed).sum();
-        if failed > 0 {
-            let judged = self.progress.accepted + 1..=self.progress.released;
-            failed += judged.map(|wave| self.failures_in(wave, counts)).sum::<u64>();
-        }
+        let failed = self.failures_with_brought(counts);
         let copies = counts.iter().map(|wave| wave.copies + wave.brought).sum();
         let has_new_failure = self.progress.tolerated_brought.is_some_and(|tolerated| failed > tolerated);
         if has_new_failure && self.is_too_many(failed, copies) {
@@ -381,6 +377,23 @@ impl Rollout {
         }
         self.progress.tolerated_brought = Some(failed);
         None
+    }
+
+    /// Returns the failures of the copies from a peer, and if there are any, those of the waves that are judged too.
+    fn failures_with_brought(&self, counts: &[WaveCounts]) -> u64 {
+        let brought: u64 = counts.iter().map(|wave| wave.brought_failed).sum();
+        let judged = self.progress.accepted + 1..=self.progress.released;
+        if brought == 0 {
+            0
+        } else {
+            brought + judged.map(|wave| self.failures_in(wave, counts)).sum::<u64>()
+        }
+    }
+
+    /// Accepts the present failures of the copies from a peer, if a resume has just done so for the waves.
+    pub(crate) fn tolerate_brought(&mut self, counts: &[WaveCounts]) {
+        let failed = self.failures_with_brought(counts);
+        self.progress.tolerated_brought.get_or_insert(failed);
     }
 
     /// Halts it if it has too many failures, and returns whether it has.

@@ -87,18 +87,21 @@ impl Tracking {
     }
 
     fn owe_counterpart(&mut self, version: Version, head: Head, number: DeviceNumber) {
-        let is_last_wave = |id| self.selection(id) == Some((version, Selection::All));
-        let has_further_wave = head.is_running && !self.releases_of(version).any(is_last_wave);
         let Some(slot) = head.subject.map(|subject| Slot::with_key(number, subject.key)) else { return };
-        let has_left_with_copy =
-            self.is_assumed(version, number) && self.pending_in(slot.copies(false)).next().is_none();
+        let is_last_wave = |id| {
+            let extras = self.records.get(id).and_then(|record| record.extras.as_ref());
+            extras.is_some_and(|it| it.selection == Some(Selection::All) && it.unreleased.is_none())
+        };
         let is_lacked = match self.mark(version, number) {
-            Mark::Unserved => !has_further_wave,
-            Mark::Served => has_left_with_copy,
+            Mark::Unserved => head.has_completed || self.releases_of(version).any(is_last_wave),
+            // It has left with its copy, which has not returned.
+            Mark::Served => {
+                self.is_assumed(version, number) && self.pending_in(slot.copies(false)).next().is_none()
+            }
             Mark::Failed | Mark::Owed => false,
         };
-        // A retained version reaches every member when it completes, and is compared on arrival after that.
-        if head.is_retained || !is_lacked {
+        // A move is not a join, so a current version is only compared.
+        if head.was_current || !is_lacked {
             return;
         }
 
