@@ -245,3 +245,18 @@ fn shop_is_named_if_its_list_has_failed_and_is_cancelled_with_nothing_current() 
         wait::until("the end of the problem", TIMEOUT, || new.problems().is_empty().then_some(()));
     }
 }
+
+#[test]
+fn shop_that_returns_with_the_list_stays_in_the_counts_of_its_rollout() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    let id = put_with_options_at_peer(old, "PRICES", "list", &format!("{KEY} {ONE_WAVE}"), 3);
+    move_shop(&peers, "SHOP2");
+    assert_eq!(received(new, "SHOP2"), ["list"]);
+    start_with_pilot(new, "SHOP9", KEY);
+    peers.move_device(1, "SHOP2 --to GATE1").assert_success();
+
+    assert_eq!(["SHOP1", "SHOP3"].map(|shop| received(old, shop)), [["list"], ["list"]]);
+    wait_for_report(old, &id, "/rollout/state", "completed");
+    assert_eq!((received(old, "SHOP2").len(), &report(old, &id)["copies"]), (0, &json!(3)));
+}

@@ -26,7 +26,7 @@ pub(in crate::area::messages::tracking) enum Lack {
 }
 
 impl Tracking {
-    /// Iterates over a record of each version that a device has yet to get from a rollout, has missed, or has brought in vain.
+    /// Iterates over a record of each version that a device has yet to get from a rollout, has missed, or has brought and lost.
     pub(in crate::area::messages::tracking) fn lacked_versions(
         &self,
         number: DeviceNumber,
@@ -96,7 +96,12 @@ impl Tracking {
             Mark::Unserved => head.has_completed || self.releases_of(version).any(is_last_wave),
             // It has left with its copy, which has not returned.
             Mark::Served => {
-                self.is_assumed(version, number) && self.pending_in(slot.copies(false)).next().is_none()
+                let is_older = |(_, held): (CopyRef, &Record)| {
+                    held.put_time() < head.put_time() && !self.has_brought_data_of(held, head)
+                };
+                self.is_assumed(version, number)
+                    && self.pending_in(slot.copies(false)).next().is_none()
+                    && self.last_confirmed_in(slot).is_none_or(is_older)
             }
             Mark::Failed | Mark::Owed => false,
         };
