@@ -25,20 +25,22 @@ fn check_reports(queue_manager: &Service, gateway: &Service, sets_context: bool)
     use ReportOptions as R;
     let mut reader = app(queue_manager);
     let reports = reader.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
-    let mut expect = |feedback, reporter: &str| {
+    let mut next_reporter = |feedback| {
         let md = reader.get_one(reports, Duration::from_secs(90)).md;
-        assert_eq!((md.feedback, &*md.reply_to_q_mgr.to_string()), (feedback, reporter));
+        let reporter = md.reply_to_q_mgr.to_string();
+        assert_eq!(md.feedback, feedback);
         assert_eq!(md.put_appl_name.to_string() == reporter, sets_context);
+        reporter
     };
     let put = |address: &str, report| {
         let md = Mqmd { report, reply_to_q: "DEV.QUEUE.1".parse().unwrap(), ..persistent() };
         app(queue_manager).put_md(&format!("PRICES%{address}"), "GATE1", md, "prices").unwrap();
     };
     put("SHOP1", R::COA | R::COD);
-    expect(Feedback::COA, "SHOP1");
+    assert_eq!(next_reporter(Feedback::COA), "SHOP1");
     for (address, report) in [("SHOP1", R::empty()), ("SHOP1", R::DISCARD_MSG), ("/all", R::COD)] {
         put(address, report | R::EXCEPTION);
-        expect(FULL, "SHOP1");
+        assert_eq!(next_reporter(FULL), "SHOP1");
     }
     // An outbox puts these reports as one batch, which it does asynchronously.
     run_tool(gateway, &["sources", "stop"]);
@@ -49,7 +51,7 @@ fn check_reports(queue_manager: &Service, gateway: &Service, sets_context: bool)
         });
     }
     run_tool(gateway, &["sources", "start"]);
-    ["SHOP2", "SHOP1"].iter().for_each(|device| expect(Feedback::COD, device));
+    assert_eq!([(); 2].map(|()| next_reporter(Feedback::COD)), ["SHOP2", "SHOP1"]);
 
     // The age limit applies only to the copies, so the original cannot expire on a slow machine.
     edit_config(gateway, CONFIG, &format!("{CONFIG}age_seconds_max = 1\n"));
@@ -59,11 +61,12 @@ fn check_reports(queue_manager: &Service, gateway: &Service, sets_context: bool)
         (gateway.status()["area"]["ends"]["accepted"] == 5).then_some(())
     });
     wait::pause(Duration::from_millis(1_100));
-    for device in ["SHOP1", "SHOP2"] {
-        // A full queue drops its expired messages.
-        put(device, R::empty());
-        expect(Feedback::EXPIRATION, device);
-    }
+    // A full queue drops its expired messages, unless the sweep has done so for both devices, in either order.
+    put("SHOP1", R::empty());
+    put("SHOP2", R::empty());
+    let mut reporters = [(); 2].map(|()| next_reporter(Feedback::EXPIRATION));
+    reporters.sort();
+    assert_eq!(reporters, ["SHOP1", "SHOP2"]);
 }
 
 #[test]
