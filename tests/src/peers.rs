@@ -82,16 +82,10 @@ impl Peers {
     pub fn start_with(program: &'static str, config: &str) -> Self {
         let (one, two, proxy) = (Service::prepare(program), Service::prepare(program), LinkProxy::default());
         let (address_one, address_two) = (one.devices(), two.devices());
-        let gateways = [(one, "GATE1", "GATE2", address_two), (two, "GATE2", "GATE1", address_one)].map(|(service, own, other, address)| {
-            std::fs::write(service.folder().join(SECRET_FILE), "0123456789abcdef".repeat(2)).unwrap();
-            let mut service = service.with_protocols().with_names("QM1", own).with_config(&format!(
-                "[gateway]\nname = '{own}'\n[store]\nsegment_bytes = 1048576\n[[peer]]\nname = '{other}'\naddress = '{}'\n\
-                 address_for_devices = '{address}'\nsecret_file = '{SECRET_FILE}'\n{config}",
-                proxy.forward_to(address)
-            ));
-            service.restart();
-            service
-        });
+        let first = peer_section("GATE1", proxy.forward_to(address_one), address_one);
+        let second = peer_section("GATE2", proxy.forward_to(address_two), address_two);
+        let gateways =
+            [start_gateway(one, "GATE1", &(second + config)), start_gateway(two, "GATE2", &(first + config))];
         Self { gateways, proxy }
     }
 
@@ -101,11 +95,37 @@ impl Peers {
     }
 }
 
+/// Starts a further gateway, and makes it a peer of this one alone.
+pub fn add_peer(gateway: &mut Service, program: &'static str, name: &'static str) -> Service {
+    let section = peer_section(gateway.names().1, gateway.devices(), gateway.devices());
+    let added = start_gateway(Service::prepare(program), name, &section);
+    let config = std::fs::read_to_string(gateway.config_file()).unwrap();
+    let section = peer_section(name, added.devices(), added.devices());
+    std::fs::write(gateway.config_file(), format!("{config}\n{section}")).unwrap();
+    gateway.kill();
+    gateway.restart();
+    added
+}
+
 /// Runs `devices move` with the space-separated arguments in `args`.
 pub fn move_device(gateway: &Service, args: &str) -> ProcessOutput {
     let mut command = Command::new(gateway.program());
     command.args(["devices", "move"]).args(args.split(' ')).arg("--data").arg(gateway.data());
     Process::run("move", command, gateway.folder(), Duration::from_secs(90))
+}
+
+fn peer_section(name: &str, address: SocketAddr, address_for_devices: SocketAddr) -> String {
+    format!(
+        "[[peer]]\nname = '{name}'\naddress = '{address}'\naddress_for_devices = '{address_for_devices}'\nsecret_file = '{SECRET_FILE}'\n"
+    )
+}
+
+fn start_gateway(service: Service, name: &'static str, config: &str) -> Service {
+    std::fs::write(service.folder().join(SECRET_FILE), "0123456789abcdef".repeat(2)).unwrap();
+    let config = format!("[gateway]\nname = '{name}'\n[store]\nsegment_bytes = 1048576\n{config}");
+    let mut service = service.with_protocols().with_names("QM1", name).with_config(&config);
+    service.restart();
+    service
 }
 
 fn start_proxy(target: SocketAddr, hold: PendingHold, barrier: SharedBarrier) -> SocketAddr {

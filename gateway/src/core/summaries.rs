@@ -62,8 +62,7 @@ impl Summaries {
             }
             let mut unit = Unit::begin(stores, turn);
 
-            let outcome =
-                placement.send_summary(&summary, scan.counts, scan.imported, scan.listed, &mut unit);
+            let outcome = placement.send_summary(&summary, scan, &mut unit);
             match outcome {
                 Ok(()) => unit.stores.area.summary_sent(&summary, &mut unit.record),
                 Err(_) => unit.stores.area.summary_failed(&summary),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use mq_wire::QMgrName;
+use mqe::area::PeerNotices;
 use mqe::peer::{self, MovedRecord, MovedRecords, Request, Response};
 use mqe::{ConnId, DeviceMessage, DeviceName};
 use mqe_exits::Trail;
@@ -33,12 +34,16 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 const WAITS_FOR_SOURCE: &str = "the new gateway waits until a source has completed its batch, which repeats one of the device's messages";
 /// Starts a frame with exits' keys, which has no response. A batch of requests starts with its version instead.
 const KEYS_FRAME: &[u8] = b"K";
+/// Starts a frame with notices about versions, which has none either.
+const NOTICES_FRAME: &[u8] = b"N";
 
 /// The receiving end of a link from a peer or another member.
 #[derive(Debug, Default)]
 pub(crate) struct IncomingMoves {
     /// The keys for the next batch of requests that cannot be stored yet. Only their devices must wait.
     undecided: MovingKeys,
+    /// The notices for the next batch of requests. They apply with it, and so only if this is the peer's newest link.
+    notices: PeerNotices,
 }
 
 /// A batch of requests whose messages have been read.
@@ -129,6 +134,11 @@ impl IncomingMoves {
             return Ok(None);
         }
 
+        if let Some(notices) = frame.strip_prefix(NOTICES_FRAME) {
+            self.notices = PeerNotices::decode(notices).context("the peer sent malformed notices")?;
+            return Ok(None);
+        }
+
         // The peer sends the keys again with each END.
         let undecided = std::mem::take(&mut self.undecided);
         let mut records = MovedRecords::new();
@@ -148,7 +158,8 @@ impl IncomingMoves {
             }
         }
 
-        let mut responses = apply_requests(core, peer, ready, records).await?;
+        let notices = std::mem::take(&mut self.notices);
+        let mut responses = apply_requests(core, peer, ready, records, notices).await?;
         for index in waiting {
             responses.insert(index, Response::Refused(WAITS_FOR_SOURCE.to_owned()));
         }
@@ -161,6 +172,7 @@ async fn apply_requests(
     peer: QMgrName,
     mut requests: Vec<(DeviceName, Request)>,
     records: MovedRecords,
+    notices: PeerNotices,
 ) -> anyhow::Result<Vec<Response>> {
     for (device, request) in &mut requests {
         match request {
@@ -176,8 +188,9 @@ async fn apply_requests(
         }
     }
     let link = ConnId(core.conn().0);
-    let command =
-        |responder| Command::Peer(PeerCommand::Requests { peer, link, requests, records, responder });
+    let command = |responder| {
+        Command::Peer(PeerCommand::Requests { peer, link, requests, records, notices, responder })
+    };
     let (results, after_durable) = core
         .call(Lane::Request, command)
         .await
@@ -273,8 +286,13 @@ async fn send_request_batches(
         }));
         let has_sent_parts =
             is_for_peer && send_scheduled_parts(core, peer.name, &mut link, &mut pipe).await?;
+        let notices = if is_for_peer {
+            send_notices(core, peer.name, &mut link, &mut pipe).await?
+        } else {
+            PeerNotices::default()
+        };
         // The response to an empty batch shows that the peer has stored those.
-        if !requests.is_empty() || has_sent_parts {
+        if !requests.is_empty() || has_sent_parts || !notices.is_empty() {
             let leaving = requests.iter().filter(|(_, request)| matches!(request, Request::End(_, Some(_))));
             let leaving = leaving.map(|(device, _)| device.to_string()).collect();
             send_keys(core, leaving, is_for_peer, &mut link, &mut pipe).await?;
@@ -296,6 +314,7 @@ async fn send_request_batches(
             Command::Peer(PeerCommand::Responses {
                 peer: peer.name,
                 responses: results,
+                notices,
                 holds_scheduled: link.holds_scheduled,
             }),
         )
@@ -345,6 +364,21 @@ async fn send_scheduled_parts(
     core.wait_durable(Some(position)).await.ok().context("the journal failed")?;
     link.send(pipe, &[KEYS_FRAME, &notes.encode()].concat()).await?;
     Ok(true)
+}
+
+/// Sends the notices that are due, unless the peer is too old for them. Returns them in both cases.
+async fn send_notices(
+    core: &CoreHandle,
+    peer: QMgrName,
+    link: &mut Link,
+    pipe: &mut Pipe,
+) -> anyhow::Result<PeerNotices> {
+    let (notices, position) = core.update(move |core, _| core.stores.next_notices(peer)).await?;
+    if !notices.is_empty() && link.holds_scheduled {
+        core.wait_durable(Some(position)).await.ok().context("the journal failed")?;
+        link.send(pipe, &[NOTICES_FRAME, &notices.encode()].concat()).await?;
+    }
+    Ok(notices)
 }
 
 /// Reads the messages of a batch of requests, so do not call it on a runtime thread.

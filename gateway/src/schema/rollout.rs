@@ -70,7 +70,7 @@ pub(crate) struct WaveReport {
     /// Whether a device whose copy was dropped has asked for a message since, and is about to get another copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_requested: bool,
-    /// In the latest wave: the devices that have brought the same data from a peer. They are in none of the other counts.
+    /// In the latest wave: the devices that have brought the same data from a peer, or taken their copy to one. They are in none of the other counts.
     #[serde(default)]
     pub(crate) brought: u64,
     /// Those of them at which it has failed since. They can pause the rollout too.

@@ -106,7 +106,9 @@ impl RollbackReport {
         }
         if self.moved > 0 {
             let devices = human::count_with(self.moved, "device has", "devices have");
-            lines.push(format!("warning: {devices} taken it to a peer; roll back that gateway's version too, or use `deliveries resend` there"));
+            lines.push(format!(
+                "warning: {devices} taken it to a peer; if the same data was put there, roll that back too"
+            ));
         }
         lines
     }

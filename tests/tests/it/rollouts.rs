@@ -5,6 +5,7 @@ mod letters;
 mod missed;
 mod options;
 mod peer_histories;
+mod peer_stops;
 mod peer_waves;
 mod peers;
 mod replaced;
@@ -36,6 +37,7 @@ use crate::{GATEWAY, http, run_tool};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const LISTED: &str = "[devices]\nonboarding = 'listed'\n";
 const RETAIN: &str = "--property mqe_replace=list --property mqe_retain=true";
+const KEY: &str = "--property mqe_replace=list";
 const RESULT: &str = "--property mqe_result=true";
 const SUMMARY: &str = "--property mqe_summary=true --reply-to DEV.QUEUE.1";
 

@@ -365,7 +365,7 @@ fn format_report(report: &DeliveryReport) -> String {
         let mut progress =
             format!("{} of {} succeeded, {} failed{retrying}", wave.succeeded, wave.copies, wave.failed);
         if wave.brought > 0 {
-            progress += &format!("; {} of {} from a peer failed", wave.brought_failed, wave.brought);
+            progress += &format!("; {} of {} from or at a peer failed", wave.brought_failed, wave.brought);
         }
         pairs.push((name, if index < released { progress } else { "not released".to_owned() }));
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use mq_wire::QMgrName;
-use mqe::area::Arrivals;
+use mqe::area::{Arrivals, PeerNotices};
 use mqe::peer::{MovedRecord, MovedRecords, Request, Response};
 use mqe::{ConnId, DeviceName};
 use store::{BodyRef, Id, Location, Position};
@@ -36,8 +36,13 @@ pub(crate) enum PeerCommand {
     Wait { peer: QMgrName, responder: oneshot::Sender<()> },
     /// Fetches the next batch of requests to send to the peer.
     Next { peer: QMgrName, responder: DurableReply<RequestBatch<MovingMessage>> },
-    /// The peer's responses to a batch of requests.
-    Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)>, holds_scheduled: bool },
+    /// The peer's responses to a batch of requests, which confirm the notices before it.
+    Responses {
+        peer: QMgrName,
+        responses: Vec<(DeviceName, Response)>,
+        notices: PeerNotices,
+        holds_scheduled: bool,
+    },
     /// Returns those of the leaving devices' keys that may be sent, and those that need a further call.
     ExportKeys {
         keys: MovingKeys,
@@ -55,6 +60,7 @@ pub(crate) enum PeerCommand {
         link: ConnId,
         requests: Vec<(DeviceName, Request)>,
         records: MovedRecords,
+        notices: PeerNotices,
         responder: DurableReply<Vec<Response>>,
     },
 }
@@ -70,6 +76,12 @@ pub(in crate::core) struct PeerLinks {
 enum PendingReply {
     RequestBatch(DurableReply<RequestBatch<MovingMessage>>, RequestBatch<(Id, Location)>),
     Responses(DurableReply<Vec<Response>>, Vec<Response>),
+}
+
+impl Stores {
+    pub(crate) fn next_notices(&mut self, peer: QMgrName) -> PeerNotices {
+        self.area.next_notices(peer)
+    }
 }
 
 impl Devices {
@@ -94,7 +106,8 @@ impl Devices {
                 );
                 self.links.ready.push(PendingReply::RequestBatch(answer, round));
             }
-            PeerCommand::Responses { peer, responses, holds_scheduled } => {
+            PeerCommand::Responses { peer, responses, notices, holds_scheduled } => {
+                stores.area.confirm_notices(peer, &notices, holds_scheduled);
                 placement.departures.set_link_error(peer, None);
                 for (device, answer) in responses {
                     let has_left = answer == Response::Ended && placement.has_whole_fleet();
@@ -125,7 +138,7 @@ impl Devices {
                 }
                 placement.departures.set_link_error(peer, error);
             }
-            PeerCommand::Requests { peer, link, mut requests, records, responder: answer } => {
+            PeerCommand::Requests { peer, link, mut requests, records, notices, responder: answer } => {
                 if placement.has_whole_fleet() {
                     readdress(&mut requests, peer, placement.primary_name());
                 }
@@ -140,6 +153,9 @@ impl Devices {
                     batch,
                     out,
                 );
+                if responses.is_some() {
+                    stores.area.apply_notices(now, peer, notices, batch);
+                }
                 placement.claim_for_arrivals(keyed, &arrivals, stores, turn);
                 // The messages were counted in full, but may share their bodies.
                 storage.request_measurement();
@@ -160,7 +176,9 @@ impl Devices {
         stores: &Stores,
     ) {
         let has_work = |peer: &QMgrName, _: &mut _| {
-            stores.area.peer_due(*peer).is_some_and(|at| at <= now) || stores.has_unsent_parts(peer)
+            stores.area.peer_due(*peer).is_some_and(|at| at <= now)
+                || stores.has_unsent_parts(peer)
+                || stores.area.has_notices_for(*peer)
         };
         self.links.idle.extract_if(.., has_work).for_each(|(_, answer)| reply(answer, ()));
         for ready in self.links.ready.drain(..) {

@@ -77,7 +77,7 @@ pub(crate) enum OperationError {
     )]
     FailuresMoved(mq_wire::MsgId),
     #[error(
-        "the devices whose failures count for message {0} have brought their copies from a peer, and are not retried; put the message again for them, and to end a pause, use `deliveries resume`"
+        "the devices whose failures count for message {0} have moved with their copies to or from a peer, and are not retried; put the message again for them, and to end a pause, use `deliveries resume`"
     )]
     FailuresBrought(mq_wire::MsgId),
     #[error(

@@ -91,8 +91,8 @@ impl ScheduledBacklog {
             unfinished.filter_map(|(id, _)| area.kept_message(id)).filter(|it| is_member(it.address)).count();
         if rollouts > 0 {
             lines.push(format!(
-                "it leaves {}: it gets no further wave from this gateway, so the new gateway needs the same put, \
-                 which its result can then pause; see `deliveries list`",
+                "it leaves {}: it gets no further wave from this gateway, so the new gateway needs the same put; \
+                 see `deliveries list`",
                 human::count(rollouts, "unfinished rollout")
             ));
         }

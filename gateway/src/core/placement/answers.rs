@@ -29,6 +29,8 @@ pub(in crate::core) struct Summary {
     pub(in crate::core) is_cancellation: bool,
     pub(in crate::core) report: DeliveryReport,
     pub(in crate::core) listed: Vec<CopyReport>,
+    /// See `CopyScan::brought`.
+    pub(in crate::core) brought: u64,
 }
 
 impl Placement {
@@ -103,12 +105,13 @@ impl Placement {
     }
 
     /// Builds the JSON of a summary.
-    fn summary_body(&self, Summary { is_cancellation, report, listed }: &Summary) -> Bytes {
+    fn summary_body(&self, Summary { is_cancellation, report, listed, brought }: &Summary) -> Bytes {
         let (key, filter) = listed_copies(*is_cancellation);
         let mut body = json!(report);
         body["gateway"] = self.primary_name().to_string().into();
         body[key] = json!(listed);
-        body["devices_omitted"] = count_copies(report, filter).saturating_sub(listed.len() as u64).into();
+        let total = count_copies(report, filter).saturating_sub(if *is_cancellation { 0 } else { *brought });
+        body["devices_omitted"] = total.saturating_sub(listed.len() as u64).into();
         body.to_string().into()
     }
 }
@@ -126,7 +129,7 @@ fn count_copies(report: &DeliveryReport, filter: CopyFilter) -> u64 {
 }
 
 pub(in crate::core) fn copy_report(
-    CopyView { at, number, unnumbered, state, result, .. }: CopyView,
+    CopyView { at, number, unnumbered, state, result, brought, .. }: CopyView,
     stores: &Stores,
 ) -> CopyReport {
     let name = stores.area.name_of(number).or(unnumbered);
@@ -135,6 +138,6 @@ pub(in crate::core) fn copy_report(
         id: name.and_then(|name| stores.distinct_id(&name)),
         state: state.name().to_owned(),
         result: result.map(|result| result.name().to_owned()),
-        text: stores.area.failure_text(at).map(str::to_owned),
+        text: stores.area.failure_text(brought.unwrap_or(at)).map(str::to_owned),
     }
 }

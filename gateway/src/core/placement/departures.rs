@@ -20,6 +20,8 @@ use crate::core::turn::Turn;
 const PREFIX: &[u8] = b"gZ";
 /// The interval between requests to a peer that has not confirmed its support, and the time that it has to respond.
 const ASK_INTERVAL: Duration = Duration::from_secs(3);
+/// Why a peer ignores what version 0.1.14 does not know.
+pub(in crate::core) const OLDER_PEER: &str = "it needs a newer version or `ha upgrade`";
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct Departures {
@@ -67,6 +69,10 @@ impl Departures {
         }
     }
 
+    pub(in crate::core) fn link_error(&self, peer: QMgrName) -> Option<&str> {
+        self.link_errors.get(&peer).map(String::as_str)
+    }
+
     pub(in crate::core) fn set_link_error(&mut self, peer: QMgrName, error: Option<String>) {
         self.link_errors.remove(&peer);
         self.link_errors.extend(error.map(|error| (peer, error)));
@@ -102,7 +108,7 @@ impl Departures {
                 (PeerSupport::Confirmed, _) => continue,
                 _ if area.lost_gateway_of(device).is_some() => "it is no longer a peer",
                 (_, Some(error)) => error,
-                (PeerSupport::Missing, None) => "it needs a newer version or `ha upgrade`",
+                (PeerSupport::Missing, None) => OLDER_PEER,
                 (PeerSupport::Unknown { since }, None) if now < since + ASK_INTERVAL => continue,
                 (PeerSupport::Unknown { .. }, None) => "it has not responded",
             };

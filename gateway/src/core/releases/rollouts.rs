@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 
 use mq_wire::{Feedback, Reason};
 use mqe::DeviceMessage;
-use mqe::area::{CopyState, KeptMessage};
+use mqe::area::{CopyState, KeptMessage, SuspendedCopies, UnconfirmedStop};
 use serde_json::json;
 use store::Id;
 
 use super::Releases;
 use crate::core::placement::Placement;
+use crate::core::placement::departures::OLDER_PEER;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -21,6 +22,9 @@ const PAUSED: Feedback = Feedback(70_003);
 
 /// How long a rollout waits for complete counts, before the failures among the known ones can halt it.
 const COUNTS_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The maximum number of unconfirmed halts and cancellations that `status` names.
+const STOPS_LISTED_MAX: usize = 10;
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct Reviews(BTreeMap<Id, Review>);
@@ -90,6 +94,25 @@ pub(super) fn report_pause(
     placement.put_reply(PAUSED, body.to_string().into(), message, unit)
 }
 
+/// Returns the problems of stopped messages whose copies are at another gateway than the one that has stopped them.
+pub(in crate::core) fn stops_at_peers(stores: &Stores, placement: &Placement) -> Vec<String> {
+    let unconfirmed = stores.area.unconfirmed_stops().filter_map(|stop| {
+        let UnconfirmedStop { msg_id, peer, is_unsupported, .. } = stop;
+        let cause = if is_unsupported { OLDER_PEER } else { placement.departures.link_error(peer)? };
+        Some(format!(
+            "message {msg_id} is stopped here, but {peer} may still deliver the copies that have moved there ({cause}); cancel it there too"
+        ))
+    });
+    let suspended = stores.area.suspended_copies().into_iter().map(|copies| {
+        let SuspendedCopies { msg_id, origin, count, .. } = copies;
+        let copies = human::count_with(count, "device waits", "devices wait");
+        format!(
+            "{copies} for message {msg_id}, whose rollout is halted at {origin}; resume or cancel it there"
+        )
+    });
+    unconfirmed.take(STOPS_LISTED_MAX).chain(suspended).collect()
+}
+
 pub(in crate::core) fn paused_rollouts(
     stores: &Stores,
     placement: &Placement,
@@ -99,15 +122,16 @@ pub(in crate::core) fn paused_rollouts(
         let KeptMessage { msg_id, address, .. } = stores.area.kept_message(id)?;
         let mut problem = format!("the rollout to {address} is paused: {pause}");
         if stores.area.has_older_reader() {
-            problem += "; its waiting copies are still delivered, because a node or member runs an older program";
+            problem +=
+                "; its waiting copies are still delivered, because a node or member runs an older program";
         }
         let moved = stores.area.delivery(msg_id).map_or(0, |view| view.counts[CopyState::Moved]);
         if moved > 0 && placement.has_whole_fleet() {
             let devices = human::count_with(moved, "device has", "devices have");
-            problem += &format!(
-                "; {devices} moved to a peer, which counts such results and delivers such copies unless you cancel the message there too"
-            );
+            problem += &format!("; {devices} moved to a peer");
         }
-        Some(format!("{problem}; see `mqe-gateway deliveries show {msg_id}`, and then resume, retry or cancel it"))
+        Some(format!(
+            "{problem}; see `mqe-gateway deliveries show {msg_id}`, and then resume, retry or cancel it"
+        ))
     })
 }

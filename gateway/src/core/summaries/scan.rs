@@ -1,7 +1,7 @@
 //! Counts and lists a message's copies.
 
 use mq_wire::MsgId;
-use mqe::area::{CopyCounts, CopyRef, CopyState};
+use mqe::area::{CopyCounts, CopyRef, CopyState, ResultState};
 
 use crate::core::placement::Placement;
 use crate::core::placement::answers::copy_report;
@@ -23,6 +23,8 @@ pub(crate) struct CopyScan {
     pub(crate) imported: u64,
     /// The number of waiting ones that a move holds.
     pub(crate) moving: u64,
+    /// The number of replaced ones that are not missing, because their devices have brought the same data from a peer.
+    pub(crate) brought: u64,
     pub(crate) listed: Vec<CopyReport>,
     /// Whether it leaves out the copies that another member has counted in its part of a summary.
     pub(in crate::core) is_summary: bool,
@@ -38,6 +40,7 @@ impl CopyScan {
             counts: CopyCounts::default(),
             imported: 0,
             moving: 0,
+            brought: 0,
             listed: Vec::new(),
             is_summary: false,
             selection,
@@ -82,8 +85,15 @@ pub(crate) fn scan_copies(mut scan: CopyScan, placement: &Placement, stores: &St
         }
         // The member that has the copy now lists it.
         let is_elsewhere = copy.state == CopyState::Moved && !placement.has_whole_fleet();
-        if !is_elsewhere && scan.selection.is_some_and(|(filter, _)| filter.matches(copy.state, copy.result))
-        {
+        let has_data = copy.brought.is_some() && copy.result.is_none_or(|it| it == ResultState::Applied);
+        scan.brought += u64::from(has_data);
+        let is_listed = |(filter, _): (CopyFilter, usize)| match filter {
+            CopyFilter::Missing if has_data => false,
+            // A result of a copy from a peer is not among this message's results.
+            CopyFilter::Result(_) if copy.brought.is_some() => false,
+            _ => filter.matches(copy.state, copy.result),
+        };
+        if !is_elsewhere && scan.selection.is_some_and(is_listed) {
             scan.listed.push(copy_report(copy, stores));
         }
     }

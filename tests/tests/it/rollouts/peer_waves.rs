@@ -6,10 +6,8 @@ use super::replaced::{ONE_WAVE, end};
 use super::versions::{put_at_peer, put_with_options_at_peer, received};
 use super::*;
 
-const KEY: &str = "--property mqe_replace=list";
-
 /// Starts a rollout whose first wave has only this shop, and returns its MsgId.
-fn start_with_pilot(gateway: &Service, pilot: &str, options: &str) -> String {
+pub(super) fn start_with_pilot(gateway: &Service, pilot: &str, options: &str) -> String {
     succeeds(gateway, &format!("groups add first {pilot}"), "");
     let options = format!("{options} --property mqe_waves=first,100%");
     put_with_options_at_peer(gateway, "PRICES", "list", &options, 1)
@@ -125,7 +123,7 @@ fn failure_of_a_copy_that_has_moved_halts_the_peers_rollout() {
         new.wait_until_problem("1 of the 3 devices in wave 1 failed");
         wait_for_report(new, &id, "/counts/cancelled", 1);
         assert_eq!(["SHOP2", "SHOP8", "SHOP9"].map(|shop| received(new, shop).concat()), ["", "", ""]);
-        succeeds(new, &format!("deliveries show {id}"), "1 of 2 from a peer failed");
+        succeeds(new, &format!("deliveries show {id}"), "1 of 2 from or at a peer failed");
         fails(new, &format!("deliveries retry {id}"), "`deliveries resume`");
 
         succeeds(new, &format!("deliveries resume {id}"), "");

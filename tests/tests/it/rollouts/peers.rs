@@ -6,7 +6,6 @@ use super::rollback::behind;
 use super::versions::{put_at_peer, put_with_options_at_peer, received};
 use super::*;
 
-const KEY: &str = "--property mqe_replace=list";
 const SHORT_RETENTION: &str = "[devices]\ndelivery_record_seconds = 2\n";
 
 /// Starts two peers. The first has SHOP1 to SHOP3, and the second SHOP9.
@@ -14,7 +13,7 @@ pub(super) fn start_peers() -> Peers {
     start_peers_with("")
 }
 
-fn start_peers_with(config: &str) -> Peers {
+pub(super) fn start_peers_with(config: &str) -> Peers {
     let peers = Peers::start_with(GATEWAY, config);
     add_shops(&peers.gateways[0], 3);
     succeeds(&peers.gateways[1], "devices add SHOP9", "");
@@ -116,7 +115,7 @@ fn copy_that_has_moved_with_the_current_data_is_waiting_and_then_counts_unless_i
 }
 
 /// Waits until the records that have finished at a gateway are due for deletion.
-fn outlast_records(gateway: &Service) {
+pub(super) fn outlast_records(gateway: &Service) {
     succeeds(gateway, "devices add CLOCK", "");
     let line = "gw send CLOCK TICKS --empty --property mqe_replace=tick --json";
     let sent: Value = serde_json::from_str(&crate::inputs::assert_shell(gateway, line, true, "")).unwrap();
@@ -126,7 +125,7 @@ fn outlast_records(gateway: &Service) {
 }
 
 /// Returns whether a message's record has been deleted.
-fn has_ended(gateway: &Service, id: &str) -> bool {
+pub(super) fn has_ended(gateway: &Service, id: &str) -> bool {
     let (status, body) = gateway.get(&format!("/deliveries/{id}"));
     status == 404 || body.contains(r#""from_history":true"#)
 }
@@ -324,17 +323,18 @@ fn list_that_was_rolled_back_for_another_group_still_arrives() {
 }
 
 #[test]
-fn shop_that_returns_with_a_list_which_the_peer_could_not_take_back_is_named() {
+fn shop_that_returns_with_a_list_which_the_peer_could_not_take_back_gets_the_current_one() {
     let peers = start_peers();
     let [old, new] = &peers.gateways;
-    let good = put_at_peer(old, "good", 3);
+    put_at_peer(old, "good", 3);
     assert_eq!(received(old, "SHOP2"), ["good"]);
     move_shop(&peers, "SHOP2");
     let bad = put_at_peer(new, "bad", 2);
     assert_eq!(received(new, "SHOP2"), ["bad"]);
     end(new, "rollback", &bad);
     peers.move_device(1, "SHOP2 --to GATE1").assert_success();
-    assert_eq!(standing(old, "SHOP2"), json!(["SHOP2", bad, good, "moved"]));
+    assert_eq!(wait_for_list(old, "SHOP2"), ["good"]);
+    assert_eq!(standing(old, "SHOP2"), Value::Null);
 }
 
 #[test]
@@ -465,7 +465,7 @@ fn second_halt_stops_a_copy_that_waits_to_be_forwarded() {
 }
 
 #[test]
-fn halt_during_a_move_stops_the_copy_unless_the_peer_may_have_it() {
+fn halt_during_a_move_stops_the_copy_wherever_it_is() {
     // The frames are ASK, BEGIN and the batch, each followed by its response.
     for (passed_frames, is_at_peer) in [(2, false), (4, false), (5, true)] {
         let peers = start_peers();
@@ -480,14 +480,12 @@ fn halt_during_a_move_stops_the_copy_unless_the_peer_may_have_it() {
         move_shop(&peers, "SHOP2");
 
         wait_for_report(old, &id, "/counts/moved", u64::from(is_at_peer));
-        let mut texts = received(new, "SHOP2");
-        assert_eq!(texts.len(), usize::from(is_at_peer), "{passed_frames}");
+        assert_eq!(received(new, "SHOP2"), [""; 0], "{passed_frames}");
         assert_eq!(old.problems().contains("1 device has moved to a peer"), is_at_peer);
         succeeds(old, &format!("deliveries resume {id}"), "");
         wait_for_report(old, &id, "/rollout/state", "completed");
         wait_for_report(old, &id, "/counts/moved", 1);
-        texts.extend(received(new, "SHOP2"));
-        assert_eq!(texts, ["list"], "{passed_frames}");
+        assert_eq!(wait_for_list(new, "SHOP2"), ["list"], "{passed_frames}");
     }
 }
 

@@ -16,7 +16,7 @@ pub(super) fn end(hub: &Service, command: &str, id: &str) {
 }
 
 #[track_caller]
-fn wait_for_clean_status(hub: &Service) {
+pub(super) fn wait_for_clean_status(hub: &Service) {
     wait::until("a clean status", TIMEOUT, || hub.problems().is_empty().then_some(()));
 }
 

@@ -6,8 +6,6 @@ use super::stopping::with_and_without_member;
 use super::versions::{CURRENT, put_at_peer, put_version, put_with_options_at_peer, received};
 use super::*;
 
-const KEY: &str = "--property mqe_replace=list";
-
 /// Starts a rollout to the pilots SHOP1 to SHOP4, which a failure at SHOP1 halts. SHOP5 is not a pilot. Returns its MsgId.
 fn halt(hub: &Service, owner: &Service, options: &str) -> String {
     halt_from(hub, hub, owner, options)

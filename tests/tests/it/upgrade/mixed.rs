@@ -108,13 +108,38 @@ fn peers_compare_their_lists_once_both_are_upgraded() {
     assert_eq!(["SHOP1", "SHOP2"].map(|shop| received(new, shop).concat()), ["", ""]);
 }
 
-#[suite::released]
-#[test]
-fn shops_move_to_and_from_an_older_peer_during_a_rollout() {
+/// Starts two peers, of which the second runs the released program.
+fn start_mixed_peers() -> Peers {
     let mut peers = Peers::start(String::leak(released()));
     peers.gateways[0].stop().assert_success();
     peers.gateways[0].set_program(GATEWAY);
     peers.gateways[0].restart();
+    peers
+}
+
+#[suite::released]
+#[test]
+fn halt_names_an_older_peer_that_still_delivers_its_copies() {
+    let peers = start_mixed_peers();
+    let [newer, older] = &peers.gateways;
+    add_shops(newer, 3);
+    let options = "--property mqe_waves=100% --property mqe_result=true";
+    let id = put_with_options_at_peer(newer, "PRICES", "list", options, 3);
+    peers.move_device(0, "SHOP2 --to GATE2").assert_success();
+    assert_eq!(received(newer, "SHOP1"), ["list"]);
+    crate::http::call(newer, &format!("POST /v1/devices/SHOP1/results/{id}"), &[], "failed");
+    newer.wait_until_problem(
+        "GATE2 may still deliver the copies that have moved there (it needs a newer version",
+    );
+
+    succeeds(older, &format!("deliveries cancel {id} --yes"), "");
+    assert_eq!(received(older, "SHOP2"), [""; 0]);
+}
+
+#[suite::released]
+#[test]
+fn shops_move_to_and_from_an_older_peer_during_a_rollout() {
+    let peers = start_mixed_peers();
     let [newer, older] = &peers.gateways;
     add_shops(newer, 3);
     succeeds(older, "devices add SHOP9", "");

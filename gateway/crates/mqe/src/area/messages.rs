@@ -80,8 +80,9 @@ pub use totals::Usage;
 use tracking::Tracking;
 pub use tracking::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DueSummary, KeptMessage, KeptStats,
-    RecipientList, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled, Stuck,
-    StuckSearch, TrackingRules, TrackingStats, Treatment, VersionStanding,
+    PeerNotices, RecipientList, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled,
+    Stuck, StuckSearch, SuspendedCopies, TrackingRules, TrackingStats, Treatment, UnconfirmedStop,
+    VersionStanding,
 };
 pub(crate) use tracking::{ImportedDeliveries, Mark, Need, Selection};
 use transaction::Changes;
@@ -229,6 +230,7 @@ impl Messages {
 
     pub(crate) fn set_settings(&mut self, settings: Arc<AreaSettings>) {
         self.settings = settings;
+        self.on_peers_changed();
     }
 
     pub(crate) fn set_disk_space(&mut self, disk_space: DiskSpace) {

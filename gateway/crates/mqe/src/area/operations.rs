@@ -10,6 +10,7 @@ mod logins;
 mod messages;
 mod moves_in;
 mod moves_out;
+mod peer_notices;
 mod puts;
 mod recovery;
 mod releases;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_wire::{MsgId, Reason};
-use mqe::area::{Area, CopyCounts, CopyState, DueSummary};
+use mqe::area::{Area, CopyState, DueSummary};
 use mqe::{DeviceMessage, DeviceName};
 use serde::{Deserialize, Serialize};
 use store::{Batch, Commit, Id, KeyedChange, Recovered, UnitId};
@@ -18,10 +18,11 @@ use super::topology::{MemberName, Topology};
 use super::{PREFIX, Sharding, to_json};
 use crate::core::placement::Placement;
 use crate::core::placement::answers::{LISTED_MAX, Summary, copy_report};
+use crate::core::summaries::scan::CopyScan;
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
-use crate::schema::{CopyReport, DeliveryReport};
+use crate::schema::DeliveryReport;
 
 const TICKET: &[u8] = b"gHk";
 const TALLY: &[u8] = b"gHs";
@@ -492,11 +493,10 @@ impl Placement {
     pub(in crate::core) fn send_summary(
         &self,
         due: &DueSummary,
-        counts: CopyCounts,
-        imported: u64,
-        mut listed: Vec<CopyReport>,
+        scan: CopyScan,
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
+        let CopyScan { counts, imported, brought, mut listed, .. } = scan;
         let DueSummary { msg_id, is_cancellation, ref envelope, .. } = *due;
         let report = self.summarized(due, unit.stores).map(|view| DeliveryReport::new(&view, counts));
         if self.sharding.is_some() {
@@ -522,6 +522,6 @@ impl Placement {
             tracing::warn!(message = %msg_id, "dropping a summary whose record is lost");
             return Ok(());
         };
-        self.put_summary(Summary { is_cancellation, report, listed }, envelope, unit)
+        self.put_summary(Summary { is_cancellation, report, listed, brought }, envelope, unit)
     }
 }

@@ -108,7 +108,7 @@ impl Part {
     pub(super) fn into_summary(self) -> Option<Summary> {
         let Self { is_cancellation, report, mut listed, .. } = self;
         listed.truncate(LISTED_MAX);
-        Some(Summary { is_cancellation, report: report?.without_moved(), listed })
+        Some(Summary { is_cancellation, report: report?.without_moved(), listed, brought: 0 })
     }
 
     /// Moves the retried copies into the report, once there is one.

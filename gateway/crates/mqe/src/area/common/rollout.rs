@@ -47,7 +47,8 @@ pub struct WaveCounts {
     pub has_omitted: bool,
     /// Whether a device whose copy was dropped has asked for a message since.
     pub is_requested: bool,
-    /// In the latest wave: the devices that have brought the same data from a peer. They are in none of the other counts.
+    /// In the latest wave: the devices that have brought the same data from a peer, or taken their copy to one. They are in none of
+    /// the other counts.
     pub brought: u64,
     /// Those of them at which it has failed since.
     pub brought_failed: u64,
@@ -95,7 +96,7 @@ struct Progress {
     earlier_failures: u64,
     /// The wave in which the last retry counts, and how many of its devices had failed in waves that passed all the same.
     tolerated_retries: (u8, u64),
-    /// The failures, with those of copies from a peer, that have not halted it. `None` until they are first counted.
+    /// The failures, with those of copies from or at a peer, that have not halted it. `None` until they are first counted.
     tolerated_brought: Option<u64>,
     /// Whether the stores have been told to withdraw its waiting copies.
     is_halted: bool,
@@ -366,7 +367,7 @@ impl Rollout {
         })
     }
 
-    /// Does that if copies from a peer have failed. They belong to no wave, so this judges all devices that have been sent the
+    /// Does that if copies from or at a peer have failed. They belong to no wave, so this judges all devices that have been sent the
     /// data. Only a new failure counts, because that number falls as devices leave or take later messages.
     fn judge_brought(&mut self, counts: &[WaveCounts]) -> Option<(u8, u64, u64)> {
         let failed = self.failures_with_brought(counts);
@@ -379,7 +380,7 @@ impl Rollout {
         None
     }
 
-    /// Returns the failures of the copies from a peer, and if there are any, those of the waves that are judged too.
+    /// Returns the failures of the copies from or at a peer, and if there are any, those of the waves that are judged too.
     fn failures_with_brought(&self, counts: &[WaveCounts]) -> u64 {
         let brought: u64 = counts.iter().map(|wave| wave.brought_failed).sum();
         let judged = self.progress.accepted + 1..=self.progress.released;
@@ -388,12 +389,6 @@ impl Rollout {
         } else {
             brought + judged.map(|wave| self.failures_in(wave, counts)).sum::<u64>()
         }
-    }
-
-    /// Accepts the present failures of the copies from a peer, if a resume has just done so for the waves.
-    pub(crate) fn tolerate_brought(&mut self, counts: &[WaveCounts]) {
-        let failed = self.failures_with_brought(counts);
-        self.progress.tolerated_brought.get_or_insert(failed);
     }
 
     /// Halts it if it has too many failures, and returns whether it has.
@@ -499,7 +494,7 @@ impl Rollout {
     }
 
     /// Applies a request. Repeating it changes nothing.
-    pub(crate) fn apply_request(&mut self, request: RolloutRequest, now_ms: u64) {
+    pub(crate) fn apply_request(&mut self, request: RolloutRequest, counts: &[WaveCounts], now_ms: u64) {
         if self.check_request(request).is_err() {
             return;
         }
@@ -515,7 +510,7 @@ impl Rollout {
                 if has_paused_itself {
                     self.progress.passed = self.progress.released;
                     self.progress.accepted = self.progress.released;
-                    self.progress.tolerated_brought = None;
+                    self.progress.tolerated_brought = Some(self.failures_with_brought(counts));
                 }
                 self.end_pause(now_ms);
             }

@@ -1,6 +1,7 @@
 //! Delayed release: the message keeps its position in the queue, but is skipped until its delay has passed.
 //!
-//! Delays are only a hint, so they are not stored. They survive a reconnect, but not a restart.
+//! Delays are only a hint, so they are not stored. They survive a reconnect, but not a restart. A *suspended* message is skipped
+//! in the same way, for as long as the gateway that it has come from has halted its rollout.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -24,11 +25,12 @@ const STEP_MAX: usize = 1_000;
 pub(crate) struct Delays {
     all: BTreeSet<(DeviceNumber, Id)>,
     deadlines: BTreeSet<(Instant, DeviceNumber, Id)>,
+    suspended: BTreeSet<(DeviceNumber, Id)>,
 }
 
 impl Delays {
     pub(crate) fn contains(&self, number: DeviceNumber, id: Id) -> bool {
-        self.all.contains(&(number, id))
+        self.all.contains(&(number, id)) || self.suspended.contains(&(number, id))
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
@@ -36,7 +38,15 @@ impl Delays {
     }
 
     pub(super) fn ids_for(&self, number: DeviceNumber) -> impl Iterator<Item = Id> {
-        self.all.range(number.messages()).map(|(_, id)| *id)
+        let suspended = self.suspended.range(number.messages()).filter(|key| !self.all.contains(key));
+        self.all.range(number.messages()).chain(suspended).map(|(_, id)| *id)
+    }
+
+    /// Sets the suspended messages. Those that no longer are get a deadline, which offers them to their devices.
+    pub(super) fn set_suspended(&mut self, messages: BTreeSet<(DeviceNumber, Id)>, now: Instant) {
+        let released = self.suspended.difference(&messages);
+        self.deadlines.extend(released.map(|(number, id)| (now, *number, *id)));
+        self.suspended = messages;
     }
 }
 

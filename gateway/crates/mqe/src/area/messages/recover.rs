@@ -86,6 +86,7 @@ impl Messages {
     ) -> Result<(), RecoverError> {
         self.tracking.finish_recovery();
         self.tracking.classify_exempt(registry);
+        self.update_notices();
         let owned = || {
             recovered
                 .messages

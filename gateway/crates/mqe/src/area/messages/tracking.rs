@@ -16,6 +16,7 @@ mod marks;
 mod moved;
 mod options;
 mod overflow;
+mod peer_notices;
 mod previous;
 mod rank;
 mod reconcile;
@@ -57,6 +58,8 @@ use kept::KeptIndex;
 pub use kept::{KeptMessage, KeptStats};
 pub(crate) use marks::Mark;
 pub(crate) use options::ignored_request;
+use peer_notices::Outbox;
+pub use peer_notices::{PeerNotices, SuspendedCopies, UnconfirmedStop};
 use rank::PutTimes;
 use reconcile::RepeatedCopies;
 pub use reconcile::RepeatsElsewhere;
@@ -117,6 +120,7 @@ pub(crate) struct Tracking {
     starvation: Starvation,
     versions: Versions,
     put_times: PutTimes,
+    outbox: Outbox,
     /// The next copy of each version whose waiting copies are being withdrawn. After a restart it begins again.
     halting: BTreeMap<Version, CopyRef>,
     repeated: RepeatedCopies,
@@ -156,6 +160,7 @@ impl Tracking {
             self.kept.insert(id, record);
             self.versions.recover_subject(record);
             self.put_times.recover(record);
+            self.outbox.on_record_changed(record);
         }
         self.versions.finish_recovery();
         self.derive_receipts();
@@ -208,10 +213,11 @@ impl Tracking {
     /// Adds the changed records to `commit`.
     pub(crate) fn save(&mut self, now_ms: u64, commit: &mut Commit) {
         self.hide_repeated();
-        self.versions.save(commit);
+        self.versions.save(commit, |msg_id| self.outbox.on_version_changed(msg_id));
         self.records.save(now_ms, commit, |id, record| {
             self.requests.on_record_changed(record.msg_id);
             self.retention.on_record_changed(id, record);
+            self.outbox.on_record_changed(record);
         });
     }
 
@@ -222,8 +228,8 @@ impl Tracking {
     pub(crate) fn next_timeout(&self, now: Instant) -> Option<Instant> {
         let check =
             (!self.records.is_empty() || !self.versions.is_empty()).then(|| self.next_check.unwrap_or(now));
-        let halt = (!self.halting.is_empty()).then_some(now);
-        check.into_iter().chain(self.requests.next_step(now)).chain(halt).min()
+        let step = (!self.halting.is_empty() || self.outbox.is_outdated()).then_some(now);
+        check.into_iter().chain(self.requests.next_step(now)).chain(step).min()
     }
 }
 
@@ -258,6 +264,7 @@ impl Messages {
         self.continue_cancellations(now, registry, &mut tx);
         self.continue_halting(registry, &mut tx);
         self.commit(tx, batch);
+        self.update_notices();
         if self.tracking.next_check.is_some_and(|at| at > now.instant) {
             return;
         }

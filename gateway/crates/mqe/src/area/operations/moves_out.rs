@@ -209,7 +209,7 @@ impl Area {
         match self.moves.on_answer(now, peer, (number, self.messages.mailbox(number)), answer, has_groups) {
             None => return,
             Some(Consequence::Continue) => {}
-            Some(Consequence::Acknowledged(uids)) => self.finish_transferred(number, &uids, batch),
+            Some(Consequence::Acknowledged(uids)) => self.finish_transferred(number, peer, &uids, batch),
             Some(Consequence::Departed) => {
                 self.complete_departure(now, number, peer, batch);
                 return self.forget_departed(now, number, batch);
@@ -292,7 +292,7 @@ impl Area {
 
     /// Ends the messages that the peer has acknowledged. Ids are never reused, even for messages that
     /// return, so a repeated acknowledgement deletes nothing.
-    fn finish_transferred(&mut self, number: DeviceNumber, uids: &[Uid], batch: &mut Batch) {
+    fn finish_transferred(&mut self, number: DeviceNumber, peer: QMgrName, uids: &[Uid], batch: &mut Batch) {
         let ids =
             BTreeSet::from_iter(uids.iter().filter(|uid| self.messages.is_own(**uid)).map(|uid| uid.id));
         let mut tx = Transaction::for_device(number);
@@ -301,6 +301,7 @@ impl Area {
         let is_needed = |id: &Id| !ids.contains(id) || session.is_some_and(|session| session.has_slot(*id));
         self.moves.retain_aliases(number, is_needed, &mut tx);
         for id in ids {
+            self.messages.on_transferred(id, peer);
             self.messages.finish_id(&self.registry[number], id, Outcome::Moved, &mut tx);
         }
         self.messages.commit(tx, batch);
@@ -324,7 +325,7 @@ impl Area {
         self.sessions.discard_hosted_session(number, &mut tx);
         self.groups.leave_all(&self.registry, number, &mut tx);
         if self.registry[number].role() != Role::Returning {
-            self.messages.on_deliveries_exported(number);
+            self.messages.on_deliveries_exported(number, peer);
         }
         self.set_role(now, number, Role::Away, tx, batch);
     }

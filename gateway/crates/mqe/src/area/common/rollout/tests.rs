@@ -39,7 +39,7 @@ fn only_a_new_failure_of_a_peers_copy_halts_and_it_does_so_also_after_a_resume()
     let mut rollout = start("pilot,100%");
     let mut is_paused_after = |is_resumed, brought, brought_failed| {
         if is_resumed {
-            rollout.apply_request(RolloutRequest::Resume, 0);
+            rollout.apply_request(RolloutRequest::Resume, &[], 0);
         }
         review_with_brought(&mut rollout, [1, 0, 0, 0, 1], brought, brought_failed);
         rollout.pause().is_some()
@@ -132,7 +132,7 @@ fn late_failures_pause_a_later_wave_until_they_are_accepted() {
     assert_halts(&mut rollout);
     assert_eq!(rollout.next_step(Version(1), true), Some(RolloutStep::Report));
     assert_eq!([step(&mut rollout), step(&mut rollout)], [None, None]);
-    rollout.apply_request(RolloutRequest::Resume, 0);
+    rollout.apply_request(RolloutRequest::Resume, &[], 0);
     assert_eq!(step(&mut rollout), Some(WITHDRAWN));
     assert_eq!(step(&mut rollout), Some(Audience::Percent(100)));
     review(&mut rollout, &counts, 0);
@@ -143,13 +143,13 @@ fn late_failures_pause_a_later_wave_until_they_are_accepted() {
 #[test]
 fn failures_halt_a_rollout_that_is_paused_by_request() {
     let mut rollout = start("100%");
-    rollout.apply_request(RolloutRequest::Pause, 0);
+    rollout.apply_request(RolloutRequest::Pause, &[], 0);
     review(&mut rollout, &[WaveCounts::from_array([10, 9, 0, 0, 1])], 0);
     assert_eq!([step(&mut rollout), step(&mut rollout)], [None, None]);
     review(&mut rollout, &[WaveCounts::from_array([10, 0, 3, 0, 7])], 0);
     assert_halts(&mut rollout);
 
-    rollout.apply_request(RolloutRequest::Retry, 0);
+    rollout.apply_request(RolloutRequest::Retry, &[], 0);
     assert_eq!([step(&mut rollout), step(&mut rollout)], [None, Some(Audience::Failed)]);
     review(&mut rollout, &[WaveCounts::from_array([10, 3, 0, 0, 0])], 0);
     assert_eq!(rollout.pause(), Some(Pause::Requested));
@@ -170,7 +170,7 @@ fn failures_after_completion_are_judged_against_the_whole_wave() {
     review(&mut rollout, &[WaveCounts::from_array([100, 2, 11, 0, 0])], 0);
     assert_eq!(rollout.next_step(Version(1), true), Some(RolloutStep::Report));
 
-    rollout.apply_request(RolloutRequest::Resume, 0);
+    rollout.apply_request(RolloutRequest::Resume, &[], 0);
     assert_eq!([step(&mut rollout), step(&mut rollout)], [Some(WITHDRAWN), Some(Audience::All)]);
     assert!(!rollout.needs_review());
 }
@@ -181,7 +181,7 @@ fn retried() -> Rollout {
     review(&mut rollout, &[WaveCounts::from_array([10, 1, 0, 0, 9])], TIMEOUT_MS);
     step(&mut rollout);
     review(&mut rollout, &[[10, 1, 9, 0, 0], [900, 900, 0, 0, 0]].map(WaveCounts::from_array), 0);
-    rollout.apply_request(RolloutRequest::Retry, 0);
+    rollout.apply_request(RolloutRequest::Retry, &[], 0);
     assert_halts(&mut rollout);
     assert_eq!(step(&mut rollout), None);
     let retry = rollout.next_step(Version(1), true);
@@ -226,7 +226,7 @@ fn pause_lasts_if_the_retry_fails_or_an_operator_asks() {
     review(&mut failed, &after_retry(2, 0), 0);
     assert_eq!(failed.next_step(Version(1), true), Some(RolloutStep::Report));
     let mut held = retried();
-    held.apply_request(RolloutRequest::Pause, 0);
+    held.apply_request(RolloutRequest::Pause, &[], 0);
     for mut rollout in [failed, held] {
         review(&mut rollout, &after_retry(0, 0), 0);
         assert!(rollout.pause().is_some());
@@ -241,7 +241,7 @@ fn retry_hides_no_failure_of_a_later_wave_but_adds_none_from_one_that_has_passed
         review(&mut rollout, &[first], 0);
         step(&mut rollout);
         review(&mut rollout, &[first, WaveCounts::from_array([4, 0, 0, 0, 4])], TIMEOUT_MS);
-        rollout.apply_request(RolloutRequest::Retry, 0);
+        rollout.apply_request(RolloutRequest::Retry, &[], 0);
         assert_eq!(step(&mut rollout), Some(Audience::Failed));
 
         let first = WaveCounts::from_array([100 - earlier, 100 - earlier, 0, 0, 0]);
@@ -271,11 +271,11 @@ fn default_minimum_spares_the_last_wave() {
 #[test]
 fn requested_pause_neither_passes_a_wave_nor_ends_with_a_retry() {
     let mut rollout = start("pilot,100%");
-    rollout.apply_request(RolloutRequest::Pause, 0);
-    rollout.apply_request(RolloutRequest::Retry, 0);
+    rollout.apply_request(RolloutRequest::Pause, &[], 0);
+    rollout.apply_request(RolloutRequest::Retry, &[], 0);
     assert_eq!([step(&mut rollout), step(&mut rollout)], [None, Some(Audience::Failed)]);
     assert_eq!(rollout.pause(), Some(Pause::Requested));
-    rollout.apply_request(RolloutRequest::Resume, 0);
+    rollout.apply_request(RolloutRequest::Resume, &[], 0);
     assert_eq!(rollout.next_step(Version(1), true), None);
 }
 

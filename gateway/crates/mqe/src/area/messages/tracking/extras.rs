@@ -1,7 +1,7 @@
 //! The part of a delivery record that only scheduled and retained messages, rollouts and requests for results have. It is
 //! stored as MessagePack.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +9,7 @@ use super::Checksum;
 use super::claims::Claims;
 use super::exempt::ExemptPositions;
 use super::held_copies::CopyOf;
+use super::peer_notices::{AtPeer, Decision};
 use super::reconcile::Lack;
 use crate::DeviceName;
 use crate::area::common::{Deferral, DeviceNumber, Ending, Rollout, Version};
@@ -49,6 +50,15 @@ pub(super) struct Extras {
     /// In a moving device's state: that the device lacks this version of its old gateway. Not stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lack: Option<Lack>,
+    /// The peers that have its copies, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) at_peers: BTreeMap<Box<str>, AtPeer>,
+    /// For a message from a peer: the last decision of the gateway at which it was put.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) decision: Option<Box<Decision>>,
+    /// Whether its results were reported at a peer before their devices moved. The successes stay there, so these judge nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_earlier_results: bool,
     /// Whether it is a release of a message with `mqe_retain`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_retained: bool,

@@ -2,6 +2,7 @@
 //! sharded gateway, the versions that it has had.
 
 use bytes::{Buf, BufMut, Bytes};
+use mq_wire::QMgrName;
 use store::{Batch, Id, NewMessage};
 
 use super::Tracking;
@@ -96,8 +97,9 @@ impl Tracking {
             version: record.version().filter(|_| is_in_fleet),
             wave: record.wave().filter(|_| is_in_fleet),
             continues_retry: record.is_retry() && is_in_fleet,
-            // A result that is already known must not count in the peer's rollout, because the successes stay here.
             checksum: record.checksum().filter(|_| is_awaited),
+            has_earlier_results: !is_awaited && !self.is_sharded,
+            put_before_schedule: record.extras.as_ref().and_then(|extras| extras.put_before_schedule),
             ..Extras::default()
         };
         NewRecord::new(imported(record, extras), reply.cloned().unwrap_or_default())
@@ -124,7 +126,9 @@ impl Tracking {
     /// Returns the record in which one of those moves. Its result, if it has one, moves separately.
     fn confirmed_record(&self, record: &Record, number: DeviceNumber) -> Record {
         let mut extras = uncounted_extras(record);
-        if record.version().is_some_and(|it| matches!(self.mark(it, number), Mark::Unserved | Mark::Owed)) {
+        let is_void =
+            record.version().is_some_and(|it| matches!(self.mark(it, number), Mark::Unserved | Mark::Owed));
+        if is_void && !self.head_of(record).is_some_and(|head| self.leaves_stranded(head, number)) {
             // The device is to give this version up, so it must outrank nothing.
             extras.counts_as_put = None;
             extras.put_before_schedule = None;
@@ -237,7 +241,7 @@ impl Messages {
         }
         let confirmed = tracking.last_confirmed(number).into_iter().filter_map(|id| tracking.records.get(id));
         let confirmed = confirmed.map(|record| tracking.confirmed_record(record, number));
-        let lacked = tracking.lacked_versions(number, is_member).map(|(record, lack)| {
+        let lacked = tracking.lacked_versions(number, is_member).map(|((_, record), lack)| {
             let expiry_ms = record.extras.as_ref().and_then(|extras| extras.expiry_ms);
             imported(record, Extras { lack: Some(lack), expiry_ms, ..uncounted_extras(record) })
         });
@@ -257,14 +261,22 @@ impl Messages {
     }
 
     /// Records that the peer has taken over what [`Self::export_deliveries`] has encoded.
-    pub(crate) fn on_deliveries_exported(&mut self, number: DeviceNumber) {
+    pub(crate) fn on_deliveries_exported(&mut self, number: DeviceNumber, peer: QMgrName) {
         if !self.tracking.is_sharded {
+            // The device has left its groups by now.
+            let lacked = self.tracking.lacked_versions(number, |_| true).map(|((id, _), _)| id);
+            let mut held = self.tracking.last_confirmed(number);
+            held.retain(|id| self.tracking.records.get(*id).is_some_and(|it| it.checksum().is_some()));
+            for id in Vec::from_iter(lacked.chain(held)) {
+                self.tracking.note_transfer(id, peer);
+            }
             self.tracking.forget_held_at_departure(number);
             self.tracking.on_device_gone(number);
         }
         let mut results = self.moving_results(number);
         results.retain(|(_, copy)| self.takes_count_along(*copy));
         for (at, _) in results {
+            self.tracking.note_transfer(at.record, peer);
             self.tracking.records.update(at, |copy| {
                 copy.state = CopyState::Moved;
                 copy.result = StoredResult::NONE;

@@ -386,12 +386,9 @@ impl Messages {
         for id in self.tracking.check_request(msg_id, request).unwrap_or_default() {
             let version = self.tracking.records.get(id).and_then(Record::version);
             let view = version.and_then(|version| self.tracking.delivery_of_version(msg_id, version));
-            self.tracking.change_rollout(id, |rollout| {
-                rollout.apply_request(request, self.now.wall_ms);
-                if let Some(view) = view {
-                    rollout.tolerate_brought(&view.waves);
-                }
-            });
+            let counts = view.map(|view| view.waves).unwrap_or_default();
+            self.tracking
+                .change_rollout(id, |rollout| rollout.apply_request(request, &counts, self.now.wall_ms));
         }
     }
 

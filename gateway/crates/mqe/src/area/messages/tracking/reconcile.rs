@@ -102,7 +102,7 @@ impl Tracking {
     }
 
     /// Iterates over the records of a version's releases.
-    fn releases_of(&self, version: Version) -> impl Iterator<Item = Id> {
+    pub(super) fn releases_of(&self, version: Version) -> impl Iterator<Item = Id> {
         let heads = self.versions.get(version).into_iter();
         let records = heads.flat_map(|head| self.records.with_msg_id(head.msg_id, FIRST_ID));
         records.filter(move |(_, record)| record.version() == Some(version)).map(|(id, _)| id)

@@ -328,7 +328,11 @@ impl Records {
         while let Some(first) = self.changed_chunks.pop_first() {
             let Some(chunk) = self.chunks.get(&first) else { continue };
             commit.set(first.chunk_key(), chunk.to_bytes());
-            if self.get(first.record).is_some_and(|record| record.is_open() == record.finished_ms.is_some()) {
+            // A peer's copies are reported to their origin.
+            let has_changed = |record: &Record| {
+                record.is_open() == record.finished_ms.is_some() || record.decision().is_some()
+            };
+            if self.get(first.record).is_some_and(has_changed) {
                 self.changed_records.insert(first.record);
             }
         }

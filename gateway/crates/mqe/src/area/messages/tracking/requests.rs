@@ -22,6 +22,10 @@ const STEP_MAX: usize = 32;
 /// The pause between steps, which keeps them from filling the batches that devices wait for.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Stands for the requester of a cancellation that a peer has reported. It covers only the records that are marked as cancelled,
+/// because a message that was put here can have the same MsgId.
+pub(super) const BY_ORIGIN: MsgId = MsgId(*b"MQE.CANCELLED.AT.ORIGIN.");
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RequestKey {
     msg_id: MsgId,
@@ -234,7 +238,8 @@ impl Messages {
         let key = RequestKey { msg_id, cancelled_by: Some(request_id) };
         self.tracking.requests.add(key, Request { bound: last_record, reply }, tx);
         // A hub that has lost its store cannot end its rollouts.
-        for (version, _) in Vec::from_iter(self.tracking.versions.with_msg_id(msg_id)) {
+        let versions = self.tracking.versions.with_msg_id(msg_id).take_while(|_| request_id != BY_ORIGIN);
+        for (version, _) in Vec::from_iter(versions) {
             self.tracking.versions.update(version, msg_id, now.wall_ms, |head| {
                 head.is_running = false;
                 head.is_cancelled = true;
@@ -264,6 +269,8 @@ impl Messages {
         let Some(from) = requests.cursors.remove(&key) else { return };
         let Some(request) = requests.all.get(&key) else { return };
         let covered = records.with_msg_id(key.msg_id, from.record).take_while(|(id, _)| *id <= request.bound);
+        let covered =
+            covered.filter(|(_, record)| record.is_cancelled || key.cancelled_by != Some(BY_ORIGIN));
         // Visit position 0 even if there is no copy yet, so that the record is marked.
         let positions = covered.flat_map(|(record, found)| {
             let first = if record == from.record { from.position } else { 0 };

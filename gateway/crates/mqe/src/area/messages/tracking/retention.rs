@@ -144,8 +144,9 @@ impl Tracking {
             || follows_copying
             || record.totals.uncollected > 0
             || self.requests.has_any(record.msg_id);
-        let is_pinned =
-            self.is_needed_by_spares((id, record), now_ms) || self.is_needed_for_comparison(record);
+        let is_pinned = self.is_needed_by_spares((id, record), now_ms)
+            || self.is_needed_for_comparison(record)
+            || self.is_needed_for_notices(record);
         let needs_list = record.has_keys_for_members(now_ms);
         // A postponed record stops counting, or others would be deleted in its place.
         self.retention.bytes -= self.records.take_retained_bytes(id);
@@ -165,6 +166,9 @@ impl Tracking {
 
     fn delete_record(&mut self, id: Id, commit: &mut Commit) {
         self.cover_older_than_record(id);
+        if let Some(record) = self.records.get(id) {
+            self.outbox.on_record_changed(record);
+        }
         if self.records.get(id).and_then(Record::kept).is_some() {
             self.records.delete_copies(id, commit);
         } else {

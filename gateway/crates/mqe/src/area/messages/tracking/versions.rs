@@ -62,6 +62,8 @@ pub(super) struct Head {
     pub(super) is_halted: bool,
     /// Whether that has another cause than failures.
     pub(super) is_blameless: bool,
+    /// How often a halt has begun or ended.
+    pub(super) halt_changes: u32,
     pub(super) is_cancelled: bool,
     /// When it was first cancelled. Version 0.1.14 has not stored that.
     pub(super) cancelled_ms: Option<u64>,
@@ -69,6 +71,8 @@ pub(super) struct Head {
     pub(super) is_recalled: bool,
     /// Whether it is a rollout that has completed, and so can be retried.
     pub(super) has_completed: bool,
+    /// Whether it stands for a message that has ended at a peer, and has no releases here.
+    pub(super) is_adopted: bool,
     /// Whether its receipts are stored. Version 0.1.14 has none.
     pub(super) has_receipts: bool,
     /// At a member: the id of the last record before the hub accepted the message.
@@ -347,6 +351,7 @@ impl Versions {
         let old = self.get(version).unwrap_or(Head { has_receipts: true, ..Head::default() });
         let mut head = Head { msg_id, changed_ms: now_ms, ..old };
         change(&mut head);
+        head.halt_changes += u32::from(head.is_halted != old.is_halted);
         if head.is_offered() && !old.is_offered() {
             self.owing.extend(self.marks.with(version, Mark::Owed));
         }
@@ -478,11 +483,13 @@ impl Versions {
         }
     }
 
-    pub(super) fn save(&mut self, commit: &mut Commit) {
+    /// Adds the changes to `commit`, and passes the MsgId of each changed version to `on_changed`.
+    pub(super) fn save(&mut self, commit: &mut Commit, mut on_changed: impl FnMut(MsgId)) {
         while let Some(version) = self.changed_heads.pop_first() {
             let mut value = Vec::new();
             self.heads[&version].write_whole(&mut value);
             commit.set(head_key(version), value);
+            on_changed(self.heads[&version].msg_id);
         }
         self.marks.save(commit);
     }

@@ -92,6 +92,8 @@ pub struct CopyView {
     pub is_summarized: bool,
     /// Its result, once it has been delivered with a request for one.
     pub result: Option<ResultState>,
+    /// If it was not sent because the device has brought the same data from a peer: the copy that stands for it, and has the result.
+    pub brought: Option<CopyRef>,
 }
 
 /// The figures for `status` and the metrics.
@@ -248,6 +250,7 @@ impl Tracking {
         }
         if let Some((version, latest)) = rollout.zip(view.waves.last_mut()) {
             self.count_brought(version, latest);
+            self.count_at_peers(version, latest);
         }
         Some(view)
     }
@@ -339,6 +342,7 @@ impl Messages {
         copies.map(|((at, id, copy), record)| {
             let is_in_flight =
                 copy.state.is_pending() && id.is_some_and(|id| self.may_have_message(copy.number, id));
+            let brought = self.tracking.brought_in_place_of(record, copy);
             CopyView {
                 at,
                 number: copy.number.0,
@@ -347,7 +351,8 @@ impl Messages {
                 state: if is_in_flight { CopyState::InDoubt } else { copy.reported_state() },
                 is_imported: record.origin == Origin::Imported,
                 is_summarized: record.is_summarized(),
-                result: copy.result.state(),
+                result: brought.map_or(copy, |(_, brought)| brought).result.state(),
+                brought: brought.map(|(at, _)| at),
             }
         })
     }

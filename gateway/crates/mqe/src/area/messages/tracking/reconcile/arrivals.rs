@@ -14,10 +14,10 @@ use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::Messages;
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::marks::{Mark, Receipt, Withheld};
-use crate::area::messages::tracking::record::{CopyRef, CopyState, Origin, Record};
+use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record};
 use crate::area::messages::tracking::replace::{Key, Slot, SlotRange};
 use crate::area::messages::tracking::results::ResultState;
-use crate::area::messages::tracking::versions::Head;
+use crate::area::messages::tracking::versions::{Head, Subject};
 
 /// The resolution of a put time, which is rounded down.
 const PUT_TIME_STEP_MS: u64 = 10;
@@ -46,7 +46,7 @@ impl Tracking {
     }
 
     /// Returns whether a message has come from a peer.
-    pub(super) fn is_brought(&self, record: &Record) -> bool {
+    pub(in crate::area::messages::tracking) fn is_brought(&self, record: &Record) -> bool {
         record.origin != Origin::Local && !self.is_sharded
     }
 
@@ -76,6 +76,7 @@ impl Tracking {
             self.has_brought_data_of(record, *head)
                 && head.subject.is_some_and(|it| it.address == record.address)
                 && !had_ended
+                && (!head.is_adopted || head.msg_id == record.msg_id)
         };
         latest_first
             .filter(is_same)
@@ -99,6 +100,21 @@ impl Tracking {
         self.is_assumed(version, number) && held().is_some_and(|(held, _)| held == version)
     }
 
+    /// Returns the copy from a peer because of which a device's copy in a record was not sent.
+    pub(in crate::area::messages::tracking) fn brought_in_place_of(
+        &self,
+        record: &Record,
+        copy: DeviceCopy,
+    ) -> Option<(CopyRef, DeviceCopy)> {
+        if copy.state != CopyState::Replaced || !self.has_brought(record.version()?, copy.number) {
+            return None;
+        }
+        let (at, brought) = self.last_confirmed_in(Slot::new(copy.number, record))?;
+        self.reporting_copies(copy.number, brought.msg_id)
+            .next()
+            .or_else(|| Some((at, self.records.copy_at(at)?)))
+    }
+
     /// Returns whether a device is assumed to have a version, and is not known to have brought another message.
     pub(super) fn may_have_brought(&self, version: Version, number: DeviceNumber) -> bool {
         let held =
@@ -108,8 +124,16 @@ impl Tracking {
     }
 
     /// Returns whether a copy from a peer must not be sent, because its counterpart is cancelled or halted.
-    pub(super) fn is_stopped_here(&self, record: &Record) -> bool {
+    pub(in crate::area::messages::tracking) fn is_stopped_here(&self, record: &Record) -> bool {
         self.counterpart(record).is_some_and(|(_, head)| head.is_cancelled || head.is_stopped_as_bad())
+    }
+
+    /// Returns whether a copy from a peer is sent whatever its origin decides, because its group here gets the same data anyway.
+    pub(in crate::area::messages::tracking) fn is_released_to_all_here(&self, record: &Record) -> bool {
+        !self.is_stopped_here(record)
+            && self
+                .counterpart(record)
+                .is_some_and(|(version, head)| head.is_current || self.is_last_wave_released(version, head))
     }
 
     /// Returns the counterpart whose halt has withdrawn such a copy, and whose end makes a new one.
@@ -158,6 +182,38 @@ impl Tracking {
             self.versions.set_held(key, number, Some(version));
             self.forget_moves(slot);
             self.take_back_if_recalled(version, number);
+        }
+    }
+
+    /// Gives a peer's message that has ended at its origin a counterpart, unless it has one. Its devices are then taken back or
+    /// named, as if it had been put here.
+    pub(in crate::area::messages::tracking) fn adopt_ended(
+        &mut self,
+        id: Id,
+        is_recalled: bool,
+        now_ms: u64,
+    ) {
+        let Some(record) = self.records.get(id).filter(|record| record.checksum().is_some()) else { return };
+        let Some((subject, put_ms)) = Subject::of(record).zip(record.put_time().wall_ms()) else { return };
+        let version = match self.counterpart(record) {
+            Some((version, head)) if head.is_adopted => version,
+            Some(_) => return,
+            None => Version(Version::of_arrival(record.msg_id).0 ^ put_ms),
+        };
+        self.versions.update(version, record.msg_id, now_ms, |head| {
+            head.is_adopted = true;
+            head.is_cancelled = true;
+            head.is_recalled |= is_recalled;
+            head.cancelled_ms = Some(put_ms + PUT_TIME_STEP_MS);
+            head.sender = Some(*record.user.as_bytes());
+            head.subject = Some(subject);
+            head.checksum = record.checksum();
+        });
+
+        let copies = self.records.all_copies(CopyRef::all_in(id));
+        let confirmed = copies.filter(|(.., copy)| copy.state == CopyState::Delivered && copy.is_replaceable);
+        for number in Vec::from_iter(confirmed.map(|(.., copy)| copy.number)) {
+            self.assume_counterpart(subject.key, number);
         }
     }
 
@@ -223,7 +279,24 @@ impl Tracking {
         number: DeviceNumber,
     ) -> impl Iterator<Item = Id> {
         let held = self.versions.keys().filter_map(move |key| self.versions.held(key, number));
-        held.filter_map(|(version, _)| self.releases_of(version).next())
+        held.filter_map(move |(version, head)| {
+            if !head.is_adopted {
+                return self.releases_of(version).next();
+            }
+            let mut records = self.records.with_msg_id(head.msg_id, FIRST_ID);
+            let (id, _) = records.find(|(_, record)| self.has_brought_data_of(record, head))?;
+            self.leaves_stranded(head, number).then_some(id)
+        })
+    }
+
+    /// Returns whether a device leaves with a version that was rolled back, and without a copy to return to. The notice of that
+    /// rollback then has the peer take it back.
+    pub(in crate::area::messages::tracking) fn leaves_stranded(
+        &self,
+        held: Head,
+        number: DeviceNumber,
+    ) -> bool {
+        held.is_recalled && held.subject.is_some_and(|subject| !self.takes_copy_along(subject.key, number))
     }
 
     /// Iterates over the kept versions without a checksum, which version 0.1.14 does not store.

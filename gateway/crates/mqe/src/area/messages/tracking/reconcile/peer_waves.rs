@@ -11,8 +11,9 @@ use crate::area::common::{DeviceNumber, Version, WaveCounts};
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Withheld};
+use crate::area::messages::tracking::rank::Ranked;
 use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record};
-use crate::area::messages::tracking::replace::Slot;
+use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::Head;
 
 /// What a moving device's old gateway says about a version that the device lacks.
@@ -31,13 +32,18 @@ impl Tracking {
         &self,
         number: DeviceNumber,
         is_member: impl Fn(&DeviceName) -> bool,
-    ) -> impl Iterator<Item = (&Record, Lack)> {
+    ) -> impl Iterator<Item = (Ranked<'_>, Lack)> {
         let keys = self.versions.keys().take_while(|_| !self.is_sharded);
         let versions = keys.flat_map(|key| self.versions.owable_with(key, false));
         let own = versions.filter_map(move |(version, head)| {
             let is_lacked = match self.mark(version, number) {
                 Mark::Unserved => head.is_running,
-                Mark::Owed => head.is_running || self.is_missed(head),
+                Mark::Owed if head.is_running || self.is_missed(head) => true,
+                // The copy that has replaced it may yet be cancelled.
+                Mark::Owed => {
+                    (head.is_current || head.can_be_missed())
+                        && self.takes_copy_along(head.subject?.key, number)
+                }
                 Mark::Served | Mark::Failed => false,
             };
             let group = head.subject?.address;
@@ -45,8 +51,8 @@ impl Tracking {
                 return None;
             }
 
-            let mut records = self.records.with_msg_id(head.msg_id, FIRST_ID).map(|(_, record)| record);
-            let record = records.rfind(|record| record.address == group)?;
+            let record =
+                self.records.with_msg_id(head.msg_id, FIRST_ID).rfind(|(_, it)| it.address == group)?;
             let is_withheld = head.is_halted || self.versions.withheld(version, number) != Withheld::No;
             Some((record, if is_withheld { Lack::Withheld } else { Lack::Missed }))
         });
@@ -55,9 +61,24 @@ impl Tracking {
         let latest = self.records.replaceable.range(Slot::all_of(number));
         let stopped = latest.filter_map(|(_, at)| {
             let record = self.records.get(at.record).filter(|it| self.is_brought(it) && !it.is_cancelled)?;
-            (self.records.copy_at(*at)?.state == CopyState::Cancelled).then_some((record, Lack::Withheld))
+            (self.records.copy_at(*at)?.state == CopyState::Cancelled)
+                .then_some(((at.record, record), Lack::Withheld))
         });
         own.chain(stopped)
+    }
+
+    pub(super) fn takes_copy_along(&self, key: Key, number: DeviceNumber) -> bool {
+        let mut copies = self.records.replaceable.range(Slot::with_key(number, key).copies(false));
+        copies.any(|(_, at)| self.records.copy_at(*at).is_some_and(|copy| copy.state == CopyState::Moved))
+    }
+
+    /// Returns whether no further wave of a rollout will reach a device that arrives now.
+    pub(super) fn is_last_wave_released(&self, version: Version, head: Head) -> bool {
+        let is_last_wave = |id| {
+            let extras = self.records.get(id).and_then(|record| record.extras.as_ref());
+            extras.is_some_and(|it| it.selection == Some(Selection::All) && it.unreleased.is_none())
+        };
+        head.has_completed || self.releases_of(version).any(is_last_wave)
     }
 
     /// Makes an arriving device owed a version that it lacks, unless a release will reach it anyway. Returns whether the version is
@@ -88,12 +109,8 @@ impl Tracking {
 
     fn owe_counterpart(&mut self, version: Version, head: Head, number: DeviceNumber) {
         let Some(slot) = head.subject.map(|subject| Slot::with_key(number, subject.key)) else { return };
-        let is_last_wave = |id| {
-            let extras = self.records.get(id).and_then(|record| record.extras.as_ref());
-            extras.is_some_and(|it| it.selection == Some(Selection::All) && it.unreleased.is_none())
-        };
         let is_lacked = match self.mark(version, number) {
-            Mark::Unserved => head.has_completed || self.releases_of(version).any(is_last_wave),
+            Mark::Unserved => self.is_last_wave_released(version, head),
             // It has left with its copy, which has not returned.
             Mark::Served => {
                 let is_older = |(_, held): (CopyRef, &Record)| {

@@ -1,0 +1,398 @@
+//! Lets the gateway at which a version was put, its *origin*, stop the copies that have moved to peers, and count their failures
+//! (versions.md#copies-that-have-moved).
+//!
+//! A notice carries a state and not an event. It is derived from the records, so it can be repeated, and a start sends all again.
+
+mod receive;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mq_wire::{MsgId, QMgrName};
+use serde::{Deserialize, Serialize};
+use store::Id;
+
+use super::Tracking;
+use super::record::{CopyState, FIRST_ID, Origin, Record};
+use super::records::set_member;
+use crate::DeviceName;
+use crate::area::common::{Version, WaveCounts};
+use crate::area::messages::Messages;
+
+/// The maximum number of messages in one frame.
+const FRAME_MESSAGES_MAX: usize = 1_000;
+
+/// The notices in one frame of a link between peers.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct PeerNotices(Vec<Notice>);
+
+/// A stopped message whose copies a peer may still deliver.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct UnconfirmedStop {
+    /// The message.
+    pub msg_id: MsgId,
+    /// The peer.
+    pub peer: QMgrName,
+    /// Whether the peer has responded, but runs a version without notices.
+    pub is_unsupported: bool,
+}
+
+/// Copies from a peer that are not sent, because their origin has halted its rollout.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct SuspendedCopies {
+    /// The message.
+    pub msg_id: MsgId,
+    /// The name of the gateway at which it was put.
+    pub origin: Box<str>,
+    /// The number of copies.
+    pub count: u64,
+}
+
+/// What a record's copies have become at one peer.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct AtPeer {
+    /// Counts the transfers, because each can create a record there that needs the notice too.
+    transfers: u64,
+    results: Results,
+}
+
+/// What the origin has decided about a message.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Decision {
+    origin: Box<str>,
+    state: State,
+    /// The number of halts and resumes so far. It orders the decisions that other peers pass on.
+    sequence: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    /// The notices about each message that has crossed between peers, with their recipients.
+    notices: BTreeMap<MsgId, Vec<(QMgrName, Notice)>>,
+    /// The messages whose notices must be derived again.
+    outdated: BTreeSet<MsgId>,
+    unconfirmed: BTreeSet<(QMgrName, MsgId)>,
+    unsupported: BTreeSet<(QMgrName, MsgId)>,
+    /// The messages that their origins have halted.
+    halted: BTreeSet<MsgId>,
+    /// The records whose copies are suspended, with the number of their copies at that time.
+    suspended: BTreeMap<Id, u32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Notice {
+    put: Put,
+    content: Content,
+}
+
+/// Identifies a put at every gateway. An application can use a MsgId again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Put {
+    msg_id: [u8; 24],
+    address: DeviceName,
+    time: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Content {
+    /// To each peer that has copies.
+    Decision { decision: Decision, transfers: u64 },
+    /// To the origin.
+    Results(Results),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, PartialOrd, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum State {
+    Running,
+    Halted,
+    /// It is cancelled, or has ended while it was halted.
+    Ended,
+    RolledBack,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+struct Results {
+    copies: u64,
+    failed: u64,
+}
+
+impl PeerNotices {
+    /// Returns whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Encodes them as MessagePack.
+    pub fn encode(&self) -> Vec<u8> {
+        // MessagePack can represent all of this module's types.
+        rmp_serde::to_vec_named(&self.0).unwrap_or_default()
+    }
+
+    /// Returns `None` if the bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        rmp_serde::from_slice(bytes).ok().map(Self)
+    }
+}
+
+impl State {
+    fn is_final(self) -> bool {
+        self >= Self::Ended
+    }
+}
+
+impl Record {
+    /// Returns whether its changes can change a notice.
+    pub(super) fn concerns_peers(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.decision.is_some() || !extras.at_peers.is_empty())
+    }
+
+    pub(super) fn decision(&self) -> Option<&Decision> {
+        self.extras.as_ref()?.decision.as_deref()
+    }
+
+    fn at_peers(&self) -> impl Iterator<Item = (&str, AtPeer)> {
+        let entries = self.extras.iter().flat_map(|extras| &extras.at_peers);
+        entries.map(|(peer, copies)| (&**peer, *copies))
+    }
+
+    fn put(&self) -> Put {
+        let time = self.extras.as_ref().and_then(|extras| extras.put_before_schedule).unwrap_or(self.put_at);
+        Put { msg_id: self.msg_id.0, address: self.address, time }
+    }
+}
+
+impl Results {
+    fn add(&mut self, record: &Record) {
+        let Some(extras) = record.extras.as_ref().filter(|extras| !extras.has_earlier_results) else {
+            return;
+        };
+        let counts = record.totals.counts;
+        let refused = counts[CopyState::DeadLettered];
+        self.copies +=
+            counts[CopyState::Waiting] + counts[CopyState::InDoubt] + counts[CopyState::Delivered] + refused;
+        self.failed += extras.results.failed.iter().sum::<u64>() + extras.results.missing + refused;
+    }
+}
+
+impl Outbox {
+    pub(super) fn is_outdated(&self) -> bool {
+        !self.outdated.is_empty()
+    }
+
+    pub(super) fn on_record_changed(&mut self, record: &Record) {
+        if record.concerns_peers() {
+            self.outdated.insert(record.msg_id);
+        }
+    }
+
+    pub(super) fn on_version_changed(&mut self, msg_id: MsgId) {
+        if self.notices.contains_key(&msg_id) {
+            self.outdated.insert(msg_id);
+        }
+        // The version may overrule their halts.
+        self.outdated.extend(&self.halted);
+    }
+
+    fn notices_for(&self, peer: QMgrName, msg_id: MsgId) -> impl Iterator<Item = &Notice> {
+        let all = self.notices.get(&msg_id).into_iter().flatten();
+        all.filter(move |(to, _)| *to == peer).map(|(_, notice)| notice)
+    }
+
+    fn unconfirmed_by(&self, peer: QMgrName) -> impl Iterator<Item = MsgId> {
+        let from_peer = self.unconfirmed.range((peer, MsgId::NONE)..);
+        from_peer.take_while(move |(other, _)| *other == peer).map(|(_, msg_id)| *msg_id)
+    }
+
+    fn set_notices(&mut self, msg_id: MsgId, new: Option<Vec<(QMgrName, Notice)>>) {
+        let old = self.notices.remove(&msg_id).unwrap_or_default();
+        self.notices.extend(new.map(|new| (msg_id, new)));
+        let new = self.notices.get(&msg_id).map_or(&[][..], Vec::as_slice);
+        for (peer, _) in &old {
+            if new.iter().all(|(other, _)| other != peer) {
+                self.unconfirmed.remove(&(*peer, msg_id));
+                self.unsupported.remove(&(*peer, msg_id));
+            }
+        }
+        for (peer, _) in new.iter().filter(|notice| !old.contains(notice)) {
+            self.unconfirmed.insert((*peer, msg_id));
+        }
+    }
+}
+
+impl Tracking {
+    /// Records that a peer has taken over a copy in a record, its result, or the fact that a device has or lacks it.
+    pub(super) fn note_transfer(&mut self, id: Id, peer: QMgrName) {
+        let is_version = |it: &Record| it.key.is_some() || it.version().is_some() || it.decision().is_some();
+        if !self.is_sharded && self.records.get(id).is_some_and(is_version) {
+            self.records.change_extras(id, |extras| {
+                extras.at_peers.entry(peer.to_string().into()).or_default().transfers += 1;
+            });
+        }
+    }
+
+    /// Adds the copies of a rollout that peers have reported.
+    pub(super) fn count_at_peers(&self, version: Version, sum: &mut WaveCounts) {
+        let records = self.releases_of(version).filter_map(|id| self.records.get(id));
+        for (_, AtPeer { results, .. }) in records.flat_map(Record::at_peers) {
+            sum.brought += results.copies;
+            sum.brought_failed += results.failed;
+        }
+    }
+
+    /// Returns whether a notice that is on its way, or one about a later halt or cancellation, depends on a record.
+    pub(super) fn is_needed_for_notices(&self, record: &Record) -> bool {
+        let Outbox { notices, outdated, unconfirmed, .. } = &self.outbox;
+        let is_unconfirmed = |(peer, _): &(QMgrName, Notice)| unconfirmed.contains(&(*peer, record.msg_id));
+        record.concerns_peers()
+            && (self.head_of(record).is_some_and(|head| head.is_in_use())
+                || outdated.contains(&record.msg_id)
+                || notices.get(&record.msg_id).is_some_and(|notices| notices.iter().any(is_unconfirmed)))
+    }
+
+    pub(crate) fn has_notices_for(&self, peer: QMgrName) -> bool {
+        self.outbox.unconfirmed_by(peer).next().is_some()
+    }
+
+    pub(crate) fn unconfirmed_stops(&self) -> impl Iterator<Item = UnconfirmedStop> {
+        let Outbox { unconfirmed, unsupported, .. } = &self.outbox;
+        let waiting = unconfirmed.iter().map(|key| (*key, false));
+        let refused = unsupported.difference(unconfirmed).map(|key| (*key, true));
+        waiting.chain(refused).filter_map(|((peer, msg_id), is_unsupported)| {
+            let is_stop = |notice: &Notice| match &notice.content {
+                // Nothing would end that problem at an older peer, so `deliveries cancel` lists its devices instead.
+                Content::Decision { decision, .. } if decision.state.is_final() => !is_unsupported,
+                Content::Decision { decision, .. } => decision.state == State::Halted,
+                Content::Results(_) => false,
+            };
+            let mut records = self.records.with_msg_id(msg_id, FIRST_ID);
+            let is_at_risk = self.outbox.notices_for(peer, msg_id).any(is_stop)
+                && records.any(|(_, record)| record.totals.counts[CopyState::Moved] > 0);
+            is_at_risk.then_some(UnconfirmedStop { msg_id, peer, is_unsupported })
+        })
+    }
+
+    pub(crate) fn suspended_copies(&self) -> Vec<SuspendedCopies> {
+        let mut counts = BTreeMap::<_, u64>::new();
+        for record in self.outbox.suspended.keys().filter_map(|id| self.records.get(*id)) {
+            let waiting = record.totals.counts[CopyState::Waiting];
+            if let Some(decision) = record.decision().filter(|_| waiting > 0) {
+                *counts.entry((record.msg_id, decision.origin.clone())).or_default() += waiting;
+            }
+        }
+        counts
+            .into_iter()
+            .map(|((msg_id, origin), count)| SuspendedCopies { msg_id, origin, count })
+            .collect()
+    }
+
+    /// Returns what has been decided about a put here, or else at its origin. One that can neither halt nor has ended needs no notice.
+    fn decision_about(&self, records: &[&Record], gateway: QMgrName) -> Option<Decision> {
+        let mut own = records.iter().filter(|record| record.origin == Origin::Local).peekable();
+        if own.peek().is_none() {
+            return records.iter().find_map(|record| record.decision()).cloned();
+        }
+
+        let head = own.clone().find_map(|record| self.head_of(record)).unwrap_or_default();
+        let state = if head.is_recalled {
+            State::RolledBack
+        } else if head.is_cancelled || own.any(|record| record.is_cancelled) {
+            State::Ended
+        } else if head.is_stopped_as_bad() {
+            if head.is_running { State::Halted } else { State::Ended }
+        } else if head.is_rollout {
+            State::Running
+        } else {
+            return None;
+        };
+        Some(Decision { origin: gateway.to_string().into(), state, sequence: head.halt_changes })
+    }
+
+    /// Derives the notices about a message, with the names of their recipients. Returns `None` if no peer is concerned.
+    fn derive_notices(&self, msg_id: MsgId, gateway: QMgrName) -> Option<Vec<(Box<str>, Notice)>> {
+        let all = || self.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
+        let puts = BTreeSet::from_iter(all().filter(|record| record.concerns_peers()).map(Record::put));
+        let mut notices = Vec::new();
+        for put in puts.iter().copied() {
+            let records = Vec::from_iter(all().filter(|record| record.put() == put));
+            let Some(decision) = self.decision_about(&records, gateway) else { continue };
+            let mut transfers = BTreeMap::<_, u64>::new();
+            let mut results = Results::default();
+            for record in records {
+                for (peer, copies) in record.at_peers().filter(|(peer, _)| **peer != *decision.origin) {
+                    *transfers.entry(peer).or_default() += copies.transfers;
+                }
+                results.add(record);
+            }
+
+            for (peer, transfers) in transfers {
+                let content = Content::Decision { decision: decision.clone(), transfers };
+                notices.push((peer.into(), Notice { put, content }));
+            }
+            if !decision.state.is_final() && decision.origin.as_bytes() != gateway.trimmed() {
+                notices.push((decision.origin, Notice { put, content: Content::Results(results) }));
+            }
+        }
+        (!puts.is_empty()).then_some(notices)
+    }
+}
+
+impl Messages {
+    /// Records that a peer has stored a message, which is about to end here.
+    pub(crate) fn on_transferred(&mut self, id: Id, peer: QMgrName) {
+        if let Some(at) = self.tracking.records.find(id) {
+            self.tracking.note_transfer(at.record, peer);
+        }
+    }
+
+    /// Has all notices derived again, because the peers may have changed.
+    pub(crate) fn on_peers_changed(&mut self) {
+        let Outbox { notices, outdated, .. } = &mut self.tracking.outbox;
+        outdated.extend(notices.keys());
+    }
+
+    /// Returns the next notices for a peer. They stay due until [`Self::confirm_notices`].
+    pub(crate) fn next_notices(&mut self, peer: QMgrName) -> PeerNotices {
+        self.update_notices();
+        let outbox = &self.tracking.outbox;
+        let messages = outbox.unconfirmed_by(peer).take(FRAME_MESSAGES_MAX);
+        PeerNotices(messages.flat_map(|msg_id| outbox.notices_for(peer, msg_id)).cloned().collect())
+    }
+
+    pub(crate) fn confirm_notices(&mut self, peer: QMgrName, sent: &PeerNotices, is_supported: bool) {
+        let outbox = &mut self.tracking.outbox;
+        for notices in sent.0.chunk_by(|one, other| one.put.msg_id == other.put.msg_id) {
+            let msg_id = MsgId(notices[0].put.msg_id);
+            if outbox.notices_for(peer, msg_id).eq(notices) {
+                outbox.unconfirmed.remove(&(peer, msg_id));
+                set_member(&mut outbox.unsupported, (peer, msg_id), !is_supported);
+            }
+        }
+    }
+
+    /// Derives the outdated notices, and applies the halts among them.
+    pub(crate) fn update_notices(&mut self) {
+        if !self.tracking.outbox.is_outdated() {
+            return;
+        }
+        let tracking = &mut self.tracking;
+        while let Some(msg_id) = tracking.outbox.outdated.pop_first() {
+            let addressed = |(name, notice): (Box<str>, Notice)| {
+                let peer = QMgrName::new(&name).ok().filter(|peer| self.settings.peers.contains_key(peer))?;
+                Some((peer, notice))
+            };
+            let notices = tracking.derive_notices(msg_id, self.settings.gateway);
+            let notices = notices.map(|all| all.into_iter().filter_map(addressed).collect());
+            tracking.outbox.set_notices(msg_id, notices);
+            let is_halted = tracking.halted_at_origin(msg_id).next().is_some();
+            set_member(&mut tracking.outbox.halted, msg_id, is_halted);
+        }
+        self.update_suspended();
+    }
+}

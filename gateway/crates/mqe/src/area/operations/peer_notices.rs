@@ -1,0 +1,50 @@
+//! The notices by which peers stop the copies of a version that have moved, and count their failures (versions.md#copies-that-have-moved).
+
+use mq_wire::QMgrName;
+use store::Batch;
+
+use crate::Now;
+use crate::area::Area;
+use crate::area::messages::{PeerNotices, SuspendedCopies, Transaction, UnconfirmedStop};
+
+impl Area {
+    /// Returns whether [`Self::next_notices`] has any for a peer.
+    #[doc(hidden)]
+    pub fn has_notices_for(&self, peer: QMgrName) -> bool {
+        self.messages.tracking().has_notices_for(peer)
+    }
+
+    /// Returns the next notices for a peer. Send them once all earlier changes are durable.
+    #[doc(hidden)]
+    pub fn next_notices(&mut self, peer: QMgrName) -> PeerNotices {
+        self.messages.next_notices(peer)
+    }
+
+    /// Records that a peer has stored these notices, or runs a version that does not support them.
+    #[doc(hidden)]
+    pub fn confirm_notices(&mut self, peer: QMgrName, sent: &PeerNotices, is_supported: bool) {
+        self.messages.confirm_notices(peer, sent, is_supported);
+    }
+
+    /// Applies the notices from a peer's newest link.
+    #[doc(hidden)]
+    pub fn apply_notices(&mut self, now: Now, peer: QMgrName, notices: PeerNotices, batch: &mut Batch) {
+        if !notices.is_empty() {
+            let mut tx = Transaction::default();
+            self.messages.apply_notices(now, &self.registry, peer, notices, &mut tx);
+            self.messages.commit(tx, batch);
+        }
+    }
+
+    /// Iterates over the halts and cancellations that a peer with copies has not confirmed.
+    #[doc(hidden)]
+    pub fn unconfirmed_stops(&self) -> impl Iterator<Item = UnconfirmedStop> {
+        self.messages.tracking().unconfirmed_stops()
+    }
+
+    /// Returns the copies here that wait for the end of a halt at another gateway.
+    #[doc(hidden)]
+    pub fn suspended_copies(&self) -> Vec<SuspendedCopies> {
+        self.messages.tracking().suspended_copies()
+    }
+}
