@@ -95,15 +95,16 @@ impl Peers {
     }
 }
 
-/// Starts a further gateway, and makes it a peer of this one alone.
-pub fn add_peer(gateway: &mut Service, program: &'static str, name: &'static str) -> Service {
+/// Starts a further gateway, and makes it a peer of this one alone with a reload.
+pub fn add_peer(gateway: &Service, program: &'static str, name: &'static str) -> Service {
     let section = peer_section(gateway.names().1, gateway.devices(), gateway.devices());
     let added = start_gateway(Service::prepare(program), name, &section);
     let config = std::fs::read_to_string(gateway.config_file()).unwrap();
     let section = peer_section(name, added.devices(), added.devices());
     std::fs::write(gateway.config_file(), format!("{config}\n{section}")).unwrap();
-    gateway.kill();
-    gateway.restart();
+    let mut command = Command::new(program);
+    command.args(["reload", "--data"]).arg(gateway.data());
+    Process::run("reload", command, gateway.folder(), Duration::from_secs(90)).assert_success();
     added
 }
 

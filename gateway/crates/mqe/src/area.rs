@@ -51,8 +51,8 @@ pub use messages::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DownloadStep, DownloadView,
     DueSummary, Happening, HistoryEntry, HistoryPage, KeptMessage, KeptStats, PayloadLimits, PeerNotices,
     RecipientList, RecountError, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled,
-    Stuck, StuckSearch, SuspectView, SuspendedCopies, TotalLimits, TrackingRules, TrackingStats, Treatment,
-    UncheckedMessage, UnconfirmedStop, VersionStanding, VisitView,
+    Stuck, StuckSearch, SuspectView, TotalLimits, TrackingRules, TrackingStats, Treatment, UncheckedMessage,
+    UnconfirmedStop, VersionStanding, VisitView,
 };
 pub use messages::{
     Counter, Counters, DeferredRefusals, EventCursor, HistorySearch, OffloadIndexError, OffloadRequest,

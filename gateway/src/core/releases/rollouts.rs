@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use mq_wire::{Feedback, Reason};
 use mqe::DeviceMessage;
-use mqe::area::{CopyState, KeptMessage, SuspendedCopies, UnconfirmedStop};
+use mqe::area::{CopyState, KeptMessage, UnconfirmedStop};
 use serde_json::json;
 use store::Id;
 
@@ -103,11 +103,9 @@ pub(in crate::core) fn stops_at_peers(stores: &Stores, placement: &Placement) ->
             "message {msg_id} is stopped here, but {peer} may still deliver the copies that have moved there ({cause}); cancel it there too"
         ))
     });
-    let suspended = stores.area.suspended_copies().into_iter().map(|copies| {
-        let SuspendedCopies { msg_id, origin, count, .. } = copies;
-        let copies = human::count_with(count, "device waits", "devices wait");
+    let suspended = stores.area.suspended_messages().into_iter().map(|(msg_id, origin)| {
         format!(
-            "{copies} for message {msg_id}, whose rollout is halted at {origin}; resume or cancel it there"
+            "devices wait for message {msg_id}, whose rollout is halted at {origin}; resume or cancel it there, or cancel it here"
         )
     });
     unconfirmed.take(STOPS_LISTED_MAX).chain(suspended).collect()

@@ -6,7 +6,8 @@ use mq_wire::{Mqmd, MsgId};
 use super::missed::wait_for_list;
 use super::peer_waves::start_with_pilot;
 use super::peers::{
-    answer, has_ended, move_shop, outlast_records, start_peers, start_peers_with, start_rollout,
+    SHORT_RETENTION, answer, has_ended, move_shop, outlast_records, start_peers, start_peers_with,
+    start_rollout,
 };
 use super::replaced::{ONE_WAVE, end, wait_for_clean_status};
 use super::versions::{put_at_peer, put_with_options_at_peer, received};
@@ -128,7 +129,7 @@ fn accepted_failure_does_not_halt_the_rollout_again_when_its_shop_moves() {
 
 #[test]
 fn stop_reaches_a_peer_that_was_down_and_outlasts_the_records() {
-    let mut peers = start_peers_with("[devices]\ndelivery_record_seconds = 2\n");
+    let mut peers = start_peers_with(SHORT_RETENTION);
     let id =
         put_with_options_at_peer(&peers.gateways[0], "PRICES", "list", &format!("{RETAIN} {ONE_WAVE}"), 3);
     move_shop(&peers, "SHOP2");
@@ -151,8 +152,8 @@ fn stop_reaches_a_peer_that_was_down_and_outlasts_the_records() {
 
 #[test]
 fn halt_follows_a_copy_through_a_second_move() {
-    let mut peers = start_peers();
-    let third = add_peer(&mut peers.gateways[1], GATEWAY, "GATE3");
+    let peers = start_peers();
+    let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
     let [old, new] = &peers.gateways;
     let id = start_rollout(old, "list");
     move_shop(&peers, "SHOP2 SHOP3");
@@ -240,8 +241,8 @@ fn rollback_returns_or_names_the_shops_that_have_the_list_at_a_peer() {
 
 #[test]
 fn stranded_shop_is_named_wherever_it_goes() {
-    let mut peers = start_peers();
-    let third = add_peer(&mut peers.gateways[1], GATEWAY, "GATE3");
+    let peers = start_peers();
+    let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
     let [old, new] = &peers.gateways;
     let bad = put_at_peer(old, "bad", 3);
     assert_eq!(received(old, "SHOP1"), ["bad"]);
@@ -358,4 +359,67 @@ fn peers_summary_lists_only_the_shops_at_which_the_brought_list_has_failed() {
     let failure = json!([{"name": "SHOP3", "state": "replaced", "result": "failed", "text": "disk full"}]);
     assert_eq!([&summary["missing"], &summary["devices_omitted"]], [&failure, &json!(0)]);
     assert_eq!(summary["copies"], 4);
+}
+
+#[test]
+fn stop_reaches_a_third_gateway_after_the_retention_time() {
+    let rollout = format!("{KEY} {ONE_WAVE}");
+    for (options, command) in [(RETAIN, "rollback"), (&rollout, "cancel")] {
+        let peers = start_peers_with(SHORT_RETENTION);
+        let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
+        let [old, new] = &peers.gateways;
+        let id = put_with_options_at_peer(old, "PRICES", "bad", options, 3);
+        move_shop(&peers, "SHOP2");
+        move_device(new, "SHOP2 --to GATE3").assert_success();
+        assert_eq!(["SHOP1", "SHOP3"].map(|shop| received(old, shop)), [["bad"], ["bad"]]);
+        outlast_records(new);
+        outlast_records(old);
+        end(old, command, &id);
+        wait_until_cancelled(&third, &id, 1);
+    }
+}
+
+#[test]
+fn peers_agree_again_after_either_is_restored() {
+    for restored in [0, 1] {
+        let mut peers = start_peers();
+        let id = start_rollout(&peers.gateways[0], "list");
+        move_shop(&peers, "SHOP1 SHOP2");
+        wait_for_report(&peers.gateways[0], &id, "/waves/0/brought", 2);
+        succeeds(&peers.gateways[restored], "backup copy", "");
+        answer(&peers.gateways[1], "SHOP1", &id, "failed");
+        wait_until_suspended(&peers.gateways[1], &id);
+
+        let gateway = &mut peers.gateways[restored];
+        gateway.kill();
+        std::fs::remove_dir_all(gateway.data()).unwrap();
+        succeeds(gateway, "restore copy", "");
+        gateway.restart();
+        peers.gateways[0].wait_until_problem("in wave 1 failed");
+        wait_until_suspended(&peers.gateways[1], &id);
+    }
+}
+
+#[test]
+fn shop_that_returns_with_the_applied_list_counts_once() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    let id = start_rollout(old, "list");
+    move_shop(&peers, "SHOP1 SHOP2");
+    answer(new, "SHOP1", &id, "applied");
+    peers.move_device(1, "SHOP1 --to GATE1").assert_success();
+    answer(new, "SHOP2", &id, "failed");
+    old.wait_until_problem("1 of the 3 devices in wave 1 failed");
+}
+
+#[test]
+fn shop_is_named_if_a_full_queue_at_the_peer_displaces_its_copy() {
+    let peers = start_peers_with("[devices]\nmessages_max = 2\nwhen_full = 'drop-oldest'\n");
+    let [old, new] = &peers.gateways;
+    let id = start_rollout(old, "list");
+    move_shop(&peers, "SHOP2");
+    for _ in 0..2 {
+        succeeds(new, "send SHOP2 NEWS --empty", "");
+    }
+    new.wait_until_problem(&format!("{id} has not reached 1 device (SHOP2)"));
 }

@@ -6,7 +6,7 @@ use super::rollback::behind;
 use super::versions::{put_at_peer, put_with_options_at_peer, received};
 use super::*;
 
-const SHORT_RETENTION: &str = "[devices]\ndelivery_record_seconds = 2\n";
+pub(super) const SHORT_RETENTION: &str = "[devices]\ndelivery_record_seconds = 2\n";
 
 /// Starts two peers. The first has SHOP1 to SHOP3, and the second SHOP9.
 pub(super) fn start_peers() -> Peers {

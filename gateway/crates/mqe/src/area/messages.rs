@@ -81,8 +81,7 @@ use tracking::Tracking;
 pub use tracking::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, Difference, DueSummary, KeptMessage, KeptStats,
     PeerNotices, RecipientList, RepeatsElsewhere, ResultCounts, ResultState, RollbackCounts, Scheduled,
-    Stuck, StuckSearch, SuspendedCopies, TrackingRules, TrackingStats, Treatment, UnconfirmedStop,
-    VersionStanding,
+    Stuck, StuckSearch, TrackingRules, TrackingStats, Treatment, UnconfirmedStop, VersionStanding,
 };
 pub(crate) use tracking::{ImportedDeliveries, Mark, Need, Selection};
 use transaction::Changes;

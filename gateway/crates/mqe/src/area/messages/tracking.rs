@@ -59,7 +59,7 @@ pub use kept::{KeptMessage, KeptStats};
 pub(crate) use marks::Mark;
 pub(crate) use options::ignored_request;
 use peer_notices::Outbox;
-pub use peer_notices::{PeerNotices, SuspendedCopies, UnconfirmedStop};
+pub use peer_notices::{PeerNotices, UnconfirmedStop};
 use rank::PutTimes;
 use reconcile::RepeatedCopies;
 pub use reconcile::RepeatsElsewhere;

@@ -1,11 +1,13 @@
 //! The notices by which peers stop the copies of a version that have moved, and count their failures (versions.md#copies-that-have-moved).
 
-use mq_wire::QMgrName;
+use std::collections::BTreeMap;
+
+use mq_wire::{MsgId, QMgrName};
 use store::Batch;
 
 use crate::Now;
 use crate::area::Area;
-use crate::area::messages::{PeerNotices, SuspendedCopies, Transaction, UnconfirmedStop};
+use crate::area::messages::{PeerNotices, Transaction, UnconfirmedStop};
 
 impl Area {
     /// Returns whether [`Self::next_notices`] has any for a peer.
@@ -42,9 +44,9 @@ impl Area {
         self.messages.tracking().unconfirmed_stops()
     }
 
-    /// Returns the copies here that wait for the end of a halt at another gateway.
+    /// Returns the messages whose copies here wait for the end of a halt, each with the name of the gateway that has halted it.
     #[doc(hidden)]
-    pub fn suspended_copies(&self) -> Vec<SuspendedCopies> {
-        self.messages.tracking().suspended_copies()
+    pub fn suspended_messages(&self) -> BTreeMap<MsgId, &str> {
+        self.messages.tracking().suspended_messages()
     }
 }

@@ -80,6 +80,7 @@ impl Area {
     pub fn set_peers(&mut self, now: Now, peers: BTreeMap<QMgrName, String>) {
         if peers != self.settings.peers {
             self.settings = Arc::new(AreaSettings { peers, ..AreaSettings::clone(&self.settings) });
+            self.messages.set_settings(self.settings.clone());
             self.moves.set_settings(now, self.settings.clone(), &self.registry, &self.messages);
         }
     }

@@ -1,7 +1,8 @@
 //! Lets the gateway at which a version was put, its *origin*, stop the copies that have moved to peers, and count their failures
 //! (versions.md#copies-that-have-moved).
 //!
-//! A notice carries a state and not an event. It is derived from the records, so it can be repeated, and a start sends all again.
+//! A notice carries a state and not an event. It is derived from the records, so it can be repeated, and after a start
+//! both ends send all again.
 
 mod receive;
 
@@ -20,12 +21,18 @@ use crate::area::messages::Messages;
 
 /// The maximum number of messages in one frame.
 const FRAME_MESSAGES_MAX: usize = 1_000;
+/// How long after its last outcome a record is kept, so that a cancellation still finds its copies.
+const FOLLOWED_MS: u64 = 31 * 24 * 3_600_000;
 
 /// The notices in one frame of a link between peers.
 #[doc(hidden)]
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct PeerNotices(Vec<Notice>);
+pub struct PeerNotices {
+    notices: Vec<Notice>,
+    /// Whether they are the first since the sender's start. A restore may have lost those that it had received.
+    is_first: bool,
+}
 
 /// A stopped message whose copies a peer may still deliver.
 #[doc(hidden)]
@@ -38,19 +45,6 @@ pub struct UnconfirmedStop {
     pub peer: QMgrName,
     /// Whether the peer has responded, but runs a version without notices.
     pub is_unsupported: bool,
-}
-
-/// Copies from a peer that are not sent, because their origin has halted its rollout.
-#[doc(hidden)]
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct SuspendedCopies {
-    /// The message.
-    pub msg_id: MsgId,
-    /// The name of the gateway at which it was put.
-    pub origin: Box<str>,
-    /// The number of copies.
-    pub count: u64,
 }
 
 /// What a record's copies have become at one peer.
@@ -78,6 +72,8 @@ pub(super) struct Outbox {
     outdated: BTreeSet<MsgId>,
     unconfirmed: BTreeSet<(QMgrName, MsgId)>,
     unsupported: BTreeSet<(QMgrName, MsgId)>,
+    /// The peers that have confirmed any notices since the start.
+    informed: BTreeSet<QMgrName>,
     /// The messages that their origins have halted.
     halted: BTreeSet<MsgId>,
     /// The records whose copies are suspended, with the number of their copies at that time.
@@ -126,18 +122,18 @@ struct Results {
 impl PeerNotices {
     /// Returns whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.notices.is_empty()
     }
 
     /// Encodes them as MessagePack.
     pub fn encode(&self) -> Vec<u8> {
         // MessagePack can represent all of this module's types.
-        rmp_serde::to_vec_named(&self.0).unwrap_or_default()
+        rmp_serde::to_vec_named(self).unwrap_or_default()
     }
 
     /// Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        rmp_serde::from_slice(bytes).ok().map(Self)
+        rmp_serde::from_slice(bytes).ok()
     }
 }
 
@@ -155,6 +151,22 @@ impl Record {
 
     pub(super) fn decision(&self) -> Option<&Decision> {
         self.extras.as_ref()?.decision.as_deref()
+    }
+
+    /// Returns whether a later decision about a group's message would need this record: to reach its copies at a peer, or to take
+    /// back the devices that have it here.
+    pub(super) fn awaits_decision(&self, now_ms: u64) -> bool {
+        let is_needed = match self.decision() {
+            Some(decision) => {
+                let passes_on = self.at_peers().any(|(peer, _)| *peer != *decision.origin);
+                !decision.state.is_final() && (passes_on || self.totals.replaceable > 0)
+            }
+            None => self.concerns_peers() && self.totals.counts[CopyState::Moved] > 0,
+        };
+        is_needed
+            && self.address.is_class()
+            && !self.is_cancelled
+            && self.finished_ms.is_some_and(|at_ms| now_ms < at_ms + FOLLOWED_MS)
     }
 
     fn at_peers(&self) -> impl Iterator<Item = (&str, AtPeer)> {
@@ -208,6 +220,11 @@ impl Outbox {
     fn unconfirmed_by(&self, peer: QMgrName) -> impl Iterator<Item = MsgId> {
         let from_peer = self.unconfirmed.range((peer, MsgId::NONE)..);
         from_peer.take_while(move |(other, _)| *other == peer).map(|(_, msg_id)| *msg_id)
+    }
+
+    fn repeat_for(&mut self, peer: QMgrName) {
+        let addressed = self.notices.iter().filter(|(_, notices)| notices.iter().any(|(to, _)| *to == peer));
+        self.unconfirmed.extend(addressed.map(|(msg_id, _)| (peer, *msg_id)));
     }
 
     fn set_notices(&mut self, msg_id: MsgId, new: Option<Vec<(QMgrName, Notice)>>) {
@@ -278,21 +295,13 @@ impl Tracking {
         })
     }
 
-    pub(crate) fn suspended_copies(&self) -> Vec<SuspendedCopies> {
-        let mut counts = BTreeMap::<_, u64>::new();
-        for record in self.outbox.suspended.keys().filter_map(|id| self.records.get(*id)) {
-            let waiting = record.totals.counts[CopyState::Waiting];
-            if let Some(decision) = record.decision().filter(|_| waiting > 0) {
-                *counts.entry((record.msg_id, decision.origin.clone())).or_default() += waiting;
-            }
-        }
-        counts
-            .into_iter()
-            .map(|((msg_id, origin), count)| SuspendedCopies { msg_id, origin, count })
-            .collect()
+    pub(crate) fn suspended_messages(&self) -> BTreeMap<MsgId, &str> {
+        let records = self.outbox.suspended.keys().filter_map(|id| self.records.get(*id));
+        let waiting = records.filter(|record| record.totals.counts[CopyState::Waiting] > 0);
+        waiting.filter_map(|record| Some((record.msg_id, &*record.decision()?.origin))).collect()
     }
 
-    /// Returns what has been decided about a put here, or else at its origin. One that can neither halt nor has ended needs no notice.
+    /// Returns what has been decided about a put here, or else at its origin. A message to one device needs a notice only once it is cancelled.
     fn decision_about(&self, records: &[&Record], gateway: QMgrName) -> Option<Decision> {
         let mut own = records.iter().filter(|record| record.origin == Origin::Local).peekable();
         if own.peek().is_none() {
@@ -306,7 +315,7 @@ impl Tracking {
             State::Ended
         } else if head.is_stopped_as_bad() {
             if head.is_running { State::Halted } else { State::Ended }
-        } else if head.is_rollout {
+        } else if records.iter().any(|record| record.address.is_class()) {
             State::Running
         } else {
             return None;
@@ -362,12 +371,14 @@ impl Messages {
         self.update_notices();
         let outbox = &self.tracking.outbox;
         let messages = outbox.unconfirmed_by(peer).take(FRAME_MESSAGES_MAX);
-        PeerNotices(messages.flat_map(|msg_id| outbox.notices_for(peer, msg_id)).cloned().collect())
+        let notices = messages.flat_map(|msg_id| outbox.notices_for(peer, msg_id)).cloned().collect();
+        PeerNotices { notices, is_first: !outbox.informed.contains(&peer) }
     }
 
     pub(crate) fn confirm_notices(&mut self, peer: QMgrName, sent: &PeerNotices, is_supported: bool) {
         let outbox = &mut self.tracking.outbox;
-        for notices in sent.0.chunk_by(|one, other| one.put.msg_id == other.put.msg_id) {
+        for notices in sent.notices.chunk_by(|one, other| one.put.msg_id == other.put.msg_id) {
+            outbox.informed.insert(peer);
             let msg_id = MsgId(notices[0].put.msg_id);
             if outbox.notices_for(peer, msg_id).eq(notices) {
                 outbox.unconfirmed.remove(&(peer, msg_id));

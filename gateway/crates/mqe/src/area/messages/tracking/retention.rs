@@ -30,7 +30,7 @@ pub(super) struct Retention {
     finished: [VecDeque<Finished>; 2],
     /// The records that were due for deletion, but still needed.
     postponed: VecDeque<Finished>,
-    /// The records that are past their time, but guard the retries of dead letters. They may use half of the memory limit.
+    /// The records that are past their time, but guard the retries of dead letters or follow copies between peers. They may use half of the memory limit.
     guards: BTreeMap<Finished, u64>,
     guard_bytes: u64,
     /// The guard that was examined last.
@@ -96,7 +96,7 @@ impl Tracking {
                 queue.front().is_some_and(|(at_ms, _)| is_full || *at_ms <= cutoff_ms)
             };
             match self.retention.finished.iter_mut().find(is_due).and_then(VecDeque::pop_front) {
-                Some(finished) if self.is_guard(finished) => {
+                Some(finished) if self.is_guard(finished, now_ms) => {
                     let bytes = self.records.take_retained_bytes(finished.1);
                     self.retention.bytes -= bytes;
                     self.retention.guard_bytes += bytes;
@@ -109,9 +109,11 @@ impl Tracking {
         true
     }
 
-    fn is_guard(&self, (at_ms, id): Finished) -> bool {
-        let guards = |record: &Record| record.finished_ms == Some(at_ms) && record.guards_retries();
-        self.retention.has_dead_letters && self.records.get(id).is_some_and(guards)
+    fn is_guard(&self, (at_ms, id): Finished, now_ms: u64) -> bool {
+        let guards = |record: &Record| {
+            self.retention.has_dead_letters && record.guards_retries() || record.awaits_decision(now_ms)
+        };
+        self.records.get(id).is_some_and(|record| record.finished_ms == Some(at_ms) && guards(record))
     }
 
     /// Deletes the oldest guards above their memory limit, and some of those that are no longer needed.
@@ -121,7 +123,7 @@ impl Tracking {
             self.retention.guards.range((after, Bound::Unbounded)).take(STEP_MAX).map(|(guard, _)| *guard),
         );
         self.retention.cursor = next.get(STEP_MAX - 1).copied();
-        let mut unneeded = Vec::from_iter(next.into_iter().filter(|guard| !self.is_guard(*guard)));
+        let mut unneeded = Vec::from_iter(next.into_iter().filter(|guard| !self.is_guard(*guard, now_ms)));
         loop {
             let is_full = self.retention.guard_bytes > bytes_max;
             let oldest = if is_full { self.retention.guards.keys().next().copied() } else { None };

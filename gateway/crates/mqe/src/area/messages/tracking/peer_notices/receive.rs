@@ -35,9 +35,8 @@ impl Tracking {
 
     fn store_results(&mut self, put: Put, peer: QMgrName, results: Results) {
         let records = self.records.with_msg_id(MsgId(put.msg_id), FIRST_ID);
-        let mut own = records.filter(|(_, record)| record.origin == Origin::Local && record.put() == put);
-        let Some((id, _)) = own.find(|(_, record)| record.concerns_peers()) else { return };
-        drop(own);
+        let own = records.filter(|(_, record)| record.origin == Origin::Local && record.put() == put);
+        let Some((id, _)) = own.min_by_key(|(_, record)| !record.concerns_peers()) else { return };
         self.records.change_extras(id, |extras| {
             extras.at_peers.entry(peer.to_string().into()).or_default().results = results;
         });
@@ -75,7 +74,10 @@ impl Messages {
         notices: PeerNotices,
         tx: &mut Transaction,
     ) {
-        for Notice { put, content } in notices.0 {
+        if notices.is_first {
+            self.tracking.outbox.repeat_for(peer);
+        }
+        for Notice { put, content } in notices.notices {
             let msg_id = MsgId(put.msg_id);
             match content {
                 Content::Results(results) => self.tracking.store_results(put, peer, results),

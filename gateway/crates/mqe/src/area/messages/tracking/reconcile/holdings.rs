@@ -75,12 +75,13 @@ impl Tracking {
     fn note_missed(&mut self, id: Id, number: DeviceNumber, outcome: Outcome, now_ms: u64) {
         let is_for_group = |it: &&Record| it.address.is_class() && it.key.is_some() && !it.is_retry();
         let Some(record) = self.records.get(id).filter(is_for_group) else { return };
+        // Nothing here can make another copy of a peer's version.
+        let is_version = record.version().is_some()
+            || self.is_brought(record) && record.checksum().is_some() && self.counterpart(record).is_none();
         let is_lost = match outcome {
             Outcome::Replaced => true,
             Outcome::Cancelled => self.head_of(record).is_some_and(|head| head.is_blameless),
-            Outcome::Expired | Outcome::Displaced => {
-                record.version().is_some() && !record.has_expired(now_ms)
-            }
+            Outcome::Expired | Outcome::Displaced => is_version && !record.has_expired(now_ms),
             _ => false,
         };
         let is_unreleased = record.extras.as_ref().is_some_and(|extras| extras.unreleased.is_some());
@@ -90,9 +91,7 @@ impl Tracking {
         let slot = Slot::new(number, record);
         let is_missed = match self.head_of(record) {
             Some(head) => !head.is_stopped_as_bad() && !head.is_in_use(),
-            None => {
-                record.version().is_some() || self.versions.in_use_with(slot.key(), false).next().is_some()
-            }
+            None => is_version || self.versions.in_use_with(slot.key(), false).next().is_some(),
         };
         let version = record.version().unwrap_or_else(|| Version::of_arrival(record.msg_id));
         if is_missed && self.mark(version, number) != Mark::Failed {
@@ -184,7 +183,8 @@ impl Messages {
             _ => false,
         };
         let tracking = &mut self.tracking;
-        let found = if tracking.versions.is_empty() { None } else { tracking.records.find(entry.id) };
+        let has_versions = !(tracking.versions.is_empty() && tracking.records.from_peers.is_empty());
+        let found = if has_versions { tracking.records.find(entry.id) } else { None };
         let Some(at) = found else { return };
         let Some(record) = tracking.records.get(at.record) else { return };
         let version = record.version();

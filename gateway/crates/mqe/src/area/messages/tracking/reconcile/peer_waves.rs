@@ -143,9 +143,11 @@ impl Tracking {
 
     /// Adds the devices here whose waiting or last confirmed message is a peer's copy of a rollout's data.
     pub(in crate::area::messages::tracking) fn count_brought(&self, version: Version, sum: &mut WaveCounts) {
-        let Some(checksum) = self.versions.get(version).and_then(|head| head.checksum) else { return };
+        let Some(Head { checksum: Some(checksum), msg_id, .. }) = self.versions.get(version) else { return };
         for (_, id) in self.records.from_peers.range((checksum, FIRST_ID)..=(checksum, LAST_ID)) {
             if let Some(record) = self.records.get(*id)
+                // A device that has returned with this gateway's own copy counts in its wave, or in the peer's notice.
+                && record.msg_id != msg_id
                 && self.counterpart(record).is_some_and(|(same, _)| same == version)
             {
                 sum.brought += u64::from(record.totals.replaceable);
