@@ -302,6 +302,11 @@ impl Moves {
         self.states.contains_key(&number)
     }
 
+    /// Like [`Self::has_history`], for any device.
+    pub(crate) fn has_any_history(&self) -> bool {
+        !self.states.is_empty()
+    }
+
     /// Returns whether any device is moving or has moved away.
     pub(crate) fn has_unfinished(&self) -> bool {
         self.states.values().any(|state| state.role != Role::Home)

@@ -136,7 +136,11 @@ impl CompactForm {
 
 /// Compresses a front. Returns `None` unless that saves more than the longer head and footer entry cost.
 fn pack(envelope: &[u8], prefix: &[u8]) -> Option<Vec<u8>> {
-    let packed = lz4_flex::block::compress(&[envelope, prefix].concat());
+    let front = [envelope, prefix].concat();
+    // `compress` would reallocate the result to its length, although that lives only until the batch is written.
+    let mut packed = vec![0; lz4_flex::block::get_maximum_output_size(front.len())];
+    let length = lz4_flex::block::compress_into(&front, &mut packed).ok()?;
+    packed.truncate(length);
     let overhead = 2 * (COMPACT_HEAD - MESSAGE_HEAD) as usize;
     (packed.len() + overhead < envelope.len() + prefix.len()).then_some(packed)
 }

@@ -126,7 +126,8 @@ impl Area {
     /// Returns whether a device's messages are on their way to or from a peer, so that none can be withdrawn.
     #[doc(hidden)]
     pub fn is_held_by_move(&self, device: &DeviceName) -> bool {
-        self.registry.find(device).is_some_and(Recipient::is_held)
+        // Every put asks, and most gateways have never moved a device.
+        self.moves.has_any_history() && self.registry.find(device).is_some_and(Recipient::is_held)
     }
 
     /// Returns whether the peer may already have some of the messages that wait here for a device.
