@@ -28,6 +28,12 @@ pub(crate) fn date_time(ms: u64) -> String {
     time(ms).map_or_else(String::new, |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
+/// Counts devices, and names those among them that have these ids.
+pub(crate) fn devices(total: u64, ids: &[String]) -> String {
+    let others = if total > ids.len() as u64 { " and others" } else { "" };
+    format!("{} ({}{others})", count(total, "device"), ids.join(", "))
+}
+
 /// Formats a byte count with binary units.
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];

@@ -9,7 +9,7 @@ use store::Id;
 
 use super::operate::{OperationError, OperationResult};
 use crate::core::event_loop::Core;
-use crate::core::releases::rollouts::{paused_rollouts, stops_at_peers};
+use crate::core::releases::rollouts::{paused_rollouts, problems_across_peers};
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::schema::{DeliveryKind, DeliveryReport, RetryReport, TrackingReport, human};
@@ -91,7 +91,7 @@ impl Core {
             .chain(self.summaries.summary_problem())
             .chain(self.releases.release_problem(&self.stores))
             .chain(paused_rollouts(&self.stores, &self.placement))
-            .chain(stops_at_peers(&self.stores, &self.placement))
+            .chain(problems_across_peers(&self.stores, &self.placement))
     }
 
     /// Applies an operator's request. `fleet` has the counts of all members for a retry at a hub, if they are known.

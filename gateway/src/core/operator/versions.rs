@@ -92,9 +92,7 @@ impl Core {
 
 /// Describes a problem, given the ids of its examples.
 fn describe_stuck(Stuck { msg_id, difference, count, successor, .. }: &Stuck, ids: &[String]) -> String {
-    let names = ids.join(", ");
-    let others = if *count > ids.len() as u64 { " and others" } else { "" };
-    let devices = format!("{} ({names}{others})", human::count(*count, "device"));
+    let devices = human::devices(*count, ids);
     let fact = match difference {
         Difference::Stranded => {
             format!(

@@ -25,6 +25,8 @@ const COUNTS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The maximum number of unconfirmed halts and cancellations that `status` names.
 const STOPS_LISTED_MAX: usize = 10;
+/// The number of devices that a problem names.
+const EXAMPLES_MAX: usize = 3;
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct Reviews(BTreeMap<Id, Review>);
@@ -94,8 +96,8 @@ pub(super) fn report_pause(
     placement.put_reply(PAUSED, body.to_string().into(), message, unit)
 }
 
-/// Returns the problems of stopped messages whose copies are at another gateway than the one that has stopped them.
-pub(in crate::core) fn stops_at_peers(stores: &Stores, placement: &Placement) -> Vec<String> {
+/// Returns the problems of messages whose copies are at another gateway than the one at which they were put.
+pub(in crate::core) fn problems_across_peers(stores: &Stores, placement: &Placement) -> Vec<String> {
     let unconfirmed = stores.area.unconfirmed_stops().filter_map(|stop| {
         let UnconfirmedStop { msg_id, peer, is_unsupported, .. } = stop;
         let cause = if is_unsupported { OLDER_PEER } else { placement.departures.link_error(peer)? };
@@ -108,7 +110,14 @@ pub(in crate::core) fn stops_at_peers(stores: &Stores, placement: &Placement) ->
             "devices wait for message {msg_id}, whose rollout is halted at {origin}; resume or cancel it there, or cancel it here"
         )
     });
-    unconfirmed.take(STOPS_LISTED_MAX).chain(suspended).collect()
+    let failed = stores.area.failed_from_peers().into_iter().map(|(msg_id, names)| {
+        let ids = names.iter().take(EXAMPLES_MAX).map(|name| stores.distinct_id(name).unwrap_or_else(|| name.to_string()));
+        let devices = human::devices(names.len() as u64, &Vec::from_iter(ids));
+        format!(
+            "message {msg_id}, which has come from a peer, has failed at {devices}; send a new one, and see `mqe-gateway deliveries show {msg_id} --missing`"
+        )
+    });
+    unconfirmed.take(STOPS_LISTED_MAX).chain(suspended).chain(failed).collect()
 }
 
 pub(in crate::core) fn paused_rollouts(

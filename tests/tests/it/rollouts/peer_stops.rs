@@ -423,3 +423,58 @@ fn shop_is_named_if_a_full_queue_at_the_peer_displaces_its_copy() {
     }
     new.wait_until_problem(&format!("{id} has not reached 1 device (SHOP2)"));
 }
+
+#[test]
+fn list_that_has_ended_at_the_peer_decides_nothing_about_a_later_put_of_its_data() {
+    for was_halted in [false, true] {
+        let peers = start_peers();
+        let [old, new] = &peers.gateways;
+        let first =
+            put_with_options_at_peer(new, "PRICES", "again", &format!("{RETAIN} {RESULT} {ONE_WAVE}"), 1);
+        answer(new, "SHOP9", &first, if was_halted { "failed" } else { "applied" });
+        wait_for_report(new, &first, "/rollout/state", if was_halted { "paused" } else { "completed" });
+        put_at_peer(new, "other", 1);
+        wait_for_report(new, &first, "/rollout/state", if was_halted { "replaced" } else { "completed" });
+
+        let id = put_at_peer(old, "again", 3);
+        move_shop(&peers, "SHOP2 SHOP3");
+        assert_eq!(received(new, "SHOP2"), ["again"]);
+        end(old, "rollback", &id);
+        wait_until_cancelled(new, &id, 1);
+        assert_eq!(wait_for_list(new, "SHOP2"), ["other"]);
+    }
+}
+
+#[test]
+fn failures_at_the_peer_stop_a_rollout_that_has_been_replaced() {
+    for has_completed in [false, true] {
+        let peers = start_peers();
+        let [old, new] = &peers.gateways;
+        let id = start_rollout(old, "first");
+        move_shop(&peers, "SHOP2 SHOP3");
+        if has_completed {
+            answer(old, "SHOP1", &id, "applied");
+            wait_for_report(old, &id, "/is_current", true);
+        }
+        let second = put_at_peer(old, "second", 1);
+        assert_eq!(received(old, "SHOP1"), ["second"]);
+        wait_for_report(old, &second, "/is_current", true);
+
+        answer(new, "SHOP2", &id, "failed");
+        wait_until_cancelled(new, &id, 1);
+        new.wait_until_problem("stays at 1 device (SHOP2) where it has failed");
+    }
+}
+
+#[test]
+fn peer_names_a_shop_that_has_failed_the_origins_current_list() {
+    let peers = start_peers();
+    let [old, new] = &peers.gateways;
+    let id = put_with_options_at_peer(old, "PRICES", "list", &format!("{RETAIN} {RESULT}"), 3);
+    move_shop(&peers, "SHOP2");
+    answer(new, "SHOP2", &id, "failed");
+    new.wait_until_problem(&format!("{id}, which has come from a peer, has failed at 1 device (SHOP2)"));
+    put_with_options_at_peer(new, "PRICES", "next", KEY, 2);
+    assert_eq!(received(new, "SHOP2"), ["next"]);
+    wait_for_clean_status(new);
+}

@@ -369,15 +369,15 @@ impl Rollout {
 
     /// Does that if copies from or at a peer have failed. They belong to no wave, so this judges all devices that have been sent the
     /// data. Only a new failure counts, because that number falls as devices leave or take later messages.
-    fn judge_brought(&mut self, counts: &[WaveCounts]) -> Option<(u8, u64, u64)> {
+    pub(crate) fn judge_brought(&self, counts: &[WaveCounts]) -> Option<(u8, u64, u64)> {
         let failed = self.failures_with_brought(counts);
         let copies = counts.iter().map(|wave| wave.copies + wave.brought).sum();
         let has_new_failure = self.progress.tolerated_brought.is_some_and(|tolerated| failed > tolerated);
-        if has_new_failure && self.is_too_many(failed, copies) {
-            return Some((self.progress.released, failed, copies));
-        }
-        self.progress.tolerated_brought = Some(failed);
-        None
+        (has_new_failure && self.is_too_many(failed, copies)).then_some((
+            self.progress.released,
+            failed,
+            copies,
+        ))
     }
 
     /// Returns the failures of the copies from or at a peer, and if there are any, those of the waves that are judged too.
@@ -394,7 +394,10 @@ impl Rollout {
     /// Halts it if it has too many failures, and returns whether it has.
     fn halt_on_failures(&mut self, counts: &[WaveCounts], is_complete: bool) -> bool {
         let found = self.find_failed_wave(counts, is_complete).or_else(|| self.judge_brought(counts));
-        let Some((wave, failed, copies)) = found else { return false };
+        let Some((wave, failed, copies)) = found else {
+            self.progress.tolerated_brought = Some(self.failures_with_brought(counts));
+            return false;
+        };
         if self.progress.is_watched {
             self.progress.ends_halted = true;
             return true;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use mq_wire::{MsgId, QMgrName};
 use store::Batch;
 
-use crate::Now;
 use crate::area::Area;
 use crate::area::messages::{PeerNotices, Transaction, UnconfirmedStop};
+use crate::{DeviceName, Now};
 
 impl Area {
     /// Returns whether [`Self::next_notices`] has any for a peer.
@@ -42,6 +42,16 @@ impl Area {
     #[doc(hidden)]
     pub fn unconfirmed_stops(&self) -> impl Iterator<Item = UnconfirmedStop> {
         self.messages.tracking().unconfirmed_stops()
+    }
+
+    /// Returns the messages that are current at a peer and have failed at devices here, each with those devices.
+    #[doc(hidden)]
+    pub fn failed_from_peers(&self) -> Vec<(MsgId, Vec<DeviceName>)> {
+        let names = |numbers: Vec<_>| {
+            numbers.into_iter().filter_map(|it| Some(self.registry.get(it)?.name)).collect()
+        };
+        let failed = self.messages.tracking().failed_from_peers();
+        failed.into_iter().map(|(msg_id, numbers)| (msg_id, names(numbers))).collect()
     }
 
     /// Returns the messages whose copies here wait for the end of a halt, each with the name of the gateway that has halted it.

@@ -62,6 +62,8 @@ pub(super) struct Decision {
     state: State,
     /// The number of halts and resumes so far. It orders the decisions that other peers pass on.
     sequence: u32,
+    /// Whether it has become current, so that a failure needs an operator.
+    was_current: bool,
 }
 
 #[derive(Debug, Default)]
@@ -108,7 +110,7 @@ enum Content {
 enum State {
     Running,
     Halted,
-    /// It is cancelled, or has ended while it was halted.
+    /// It is cancelled, or has too many failures and cannot be resumed.
     Ended,
     RolledBack,
 }
@@ -153,9 +155,13 @@ impl Record {
         self.extras.as_ref()?.decision.as_deref()
     }
 
+    pub(super) fn has_become_current_at_origin(&self) -> bool {
+        self.decision().is_some_and(|decision| decision.was_current && !decision.state.is_final())
+    }
+
     /// Returns whether a later decision about a group's message would need this record: to reach its copies at a peer, or to take
     /// back the devices that have it here.
-    pub(super) fn awaits_decision(&self, now_ms: u64) -> bool {
+    fn awaits_decision(&self, now_ms: u64) -> bool {
         let is_needed = match self.decision() {
             Some(decision) => {
                 let passes_on = self.at_peers().any(|(peer, _)| *peer != *decision.origin);
@@ -273,6 +279,12 @@ impl Tracking {
                 || notices.get(&record.msg_id).is_some_and(|notices| notices.iter().any(is_unconfirmed)))
     }
 
+    /// Returns whether any record of a message awaits a decision. The others then hold the counts by which that is made.
+    pub(super) fn is_followed(&self, msg_id: MsgId, now_ms: u64) -> bool {
+        self.outbox.notices.contains_key(&msg_id)
+            && self.records.with_msg_id(msg_id, FIRST_ID).any(|(_, record)| record.awaits_decision(now_ms))
+    }
+
     pub(crate) fn has_notices_for(&self, peer: QMgrName) -> bool {
         self.outbox.unconfirmed_by(peer).next().is_some()
     }
@@ -301,6 +313,19 @@ impl Tracking {
         waiting.filter_map(|record| Some((record.msg_id, &*record.decision()?.origin))).collect()
     }
 
+    /// Returns whether a rollout that is no longer judged, because it has been replaced, has too many failures at peers.
+    fn fails_unwatched(&self, records: &[&Record]) -> bool {
+        let judge = |record: &Record| {
+            let rollout = record.extras.as_ref()?.rollout.as_ref()?;
+            let is_judged = record.kept().is_some() && !self.head_of(record)?.is_previous;
+            if is_judged || !rollout.has_ended() {
+                return None;
+            }
+            rollout.judge_brought(&self.delivery_of_version(record.msg_id, record.version()?)?.waves)
+        };
+        records.iter().any(|record| judge(record).is_some())
+    }
+
     /// Returns what has been decided about a put here, or else at its origin. A message to one device needs a notice only once it is cancelled.
     fn decision_about(&self, records: &[&Record], gateway: QMgrName) -> Option<Decision> {
         let mut own = records.iter().filter(|record| record.origin == Origin::Local).peekable();
@@ -311,7 +336,8 @@ impl Tracking {
         let head = own.clone().find_map(|record| self.head_of(record)).unwrap_or_default();
         let state = if head.is_recalled {
             State::RolledBack
-        } else if head.is_cancelled || own.any(|record| record.is_cancelled) {
+        } else if head.is_cancelled || own.any(|record| record.is_cancelled) || self.fails_unwatched(records)
+        {
             State::Ended
         } else if head.is_stopped_as_bad() {
             if head.is_running { State::Halted } else { State::Ended }
@@ -320,7 +346,12 @@ impl Tracking {
         } else {
             return None;
         };
-        Some(Decision { origin: gateway.to_string().into(), state, sequence: head.halt_changes })
+        Some(Decision {
+            origin: gateway.to_string().into(),
+            state,
+            sequence: head.halt_changes,
+            was_current: head.was_current,
+        })
     }
 
     /// Derives the notices about a message, with the names of their recipients. Returns `None` if no peer is concerned.

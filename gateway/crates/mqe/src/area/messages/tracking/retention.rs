@@ -111,7 +111,8 @@ impl Tracking {
 
     fn is_guard(&self, (at_ms, id): Finished, now_ms: u64) -> bool {
         let guards = |record: &Record| {
-            self.retention.has_dead_letters && record.guards_retries() || record.awaits_decision(now_ms)
+            self.retention.has_dead_letters && record.guards_retries()
+                || self.is_followed(record.msg_id, now_ms)
         };
         self.records.get(id).is_some_and(|record| record.finished_ms == Some(at_ms) && guards(record))
     }

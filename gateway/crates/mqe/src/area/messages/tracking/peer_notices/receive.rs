@@ -22,7 +22,8 @@ impl Decision {
         if self.state.is_final() || stored.state.is_final() {
             return self.state > stored.state;
         }
-        self.sequence > stored.sequence || self.origin.as_bytes() == sender.trimmed()
+        (self.sequence, self.was_current) > (stored.sequence, stored.was_current)
+            || self.origin.as_bytes() == sender.trimmed()
     }
 }
 

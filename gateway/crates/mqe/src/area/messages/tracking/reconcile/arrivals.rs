@@ -71,16 +71,31 @@ impl Tracking {
         let with_key = self.versions.with_key(Slot::new(DeviceNumber::NONE, record).key());
         let latest_first = with_key.rev().filter_map(|version| Some((version, self.versions.get(version)?)));
         let is_same = |(_, head): &(Version, Head)| {
-            let latest_put_ms = put_ms.map(|ms| ms + PUT_TIME_STEP_MS);
-            let had_ended = head.is_cancelled && latest_put_ms > head.cancelled_ms.or(Some(head.changed_ms));
             self.has_brought_data_of(record, *head)
                 && head.subject.is_some_and(|it| it.address == record.address)
-                && !had_ended
+                && !self.had_ended_before(*head, record)
                 && (!head.is_adopted || head.msg_id == record.msg_id)
         };
         latest_first
             .filter(is_same)
             .min_by_key(|(_, head)| Some(put_ms?.abs_diff(head.put_time().wall_ms()?)))
+    }
+
+    /// Returns whether a version had been stopped or replaced by the time that a message was put.
+    fn had_ended_before(&self, head: Head, record: &Record) -> bool {
+        if head.is_current || head.is_running {
+            return false;
+        }
+        let latest_put_ms = record.put_time().wall_ms().map(|ms| ms + PUT_TIME_STEP_MS);
+        let is_stopped = head.is_cancelled || head.is_stopped_as_bad();
+        let is_successor = |later: Head| {
+            later.subject.is_some_and(|it| it.address == record.address && it.put_time < record.put_time())
+                && !later.is_cancelled
+                && later.checksum != head.checksum
+        };
+        let later = self.versions.later_than(Slot::new(DeviceNumber::NONE, record).key(), head.put_time());
+        is_stopped && latest_put_ms > head.cancelled_ms.or(Some(head.changed_ms))
+            || !head.is_adopted && later.filter_map(|version| self.versions.get(version)).any(is_successor)
     }
 
     /// Returns whether a message may be a version, because it is for the same group and is not known to be another.
@@ -131,9 +146,9 @@ impl Tracking {
     /// Returns whether a copy from a peer is sent whatever its origin decides, because its group here gets the same data anyway.
     pub(in crate::area::messages::tracking) fn is_released_to_all_here(&self, record: &Record) -> bool {
         !self.is_stopped_here(record)
-            && self
-                .counterpart(record)
-                .is_some_and(|(version, head)| head.is_current || self.is_last_wave_released(version, head))
+            && self.counterpart(record).is_some_and(|(version, head)| {
+                head.is_current || !head.is_replaced() && self.is_last_wave_released(version, head)
+            })
     }
 
     /// Returns the counterpart whose halt has withdrawn such a copy, and whose end makes a new one.

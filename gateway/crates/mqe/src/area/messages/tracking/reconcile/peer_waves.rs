@@ -3,6 +3,9 @@
 //! The peer's [counterpart](super::arrivals) takes the place of the rollout that the device has left: it owes the device a copy, and
 //! halts if the copy that the device has brought fails.
 
+use std::collections::BTreeMap;
+
+use mq_wire::MsgId;
 use serde::{Deserialize, Serialize};
 use store::Id;
 
@@ -151,18 +154,36 @@ impl Tracking {
                 && self.counterpart(record).is_some_and(|(same, _)| same == version)
             {
                 sum.brought += u64::from(record.totals.replaceable);
-                sum.brought_failed += self.count_standing_failures(*id, record);
+                sum.brought_failed += self.standing_failures(*id, record).len() as u64;
             }
         }
     }
 
-    /// Counts the failures in a peer's record, apart from those that a resend or a later message has made up for.
-    fn count_standing_failures(&self, id: Id, record: &Record) -> u64 {
+    /// Returns the devices that have failed a peer's current message, by its MsgId. If its key has a version here, that names them.
+    pub(crate) fn failed_from_peers(&self) -> BTreeMap<MsgId, Vec<DeviceNumber>> {
+        let mut failed = BTreeMap::<_, Vec<_>>::new();
+        for (_, id) in &self.records.from_peers {
+            if let Some(record) = self.records.get(*id).filter(|record| record.has_become_current_at_origin())
+                && self
+                    .versions
+                    .in_use_with(Slot::new(DeviceNumber::NONE, record).key(), false)
+                    .next()
+                    .is_none()
+            {
+                failed.entry(record.msg_id).or_default().extend(self.standing_failures(*id, record));
+            }
+        }
+        failed.retain(|_, devices| !devices.is_empty());
+        failed
+    }
+
+    /// Returns the devices that have failed in a peer's record, unless a resend or a later message has made up for that.
+    fn standing_failures(&self, id: Id, record: &Record) -> Vec<DeviceNumber> {
         let results = record.extras.as_ref().map(|extras| &extras.results);
         let has_failed_result =
             results.is_some_and(|it| it.missing > 0 || it.failed.iter().any(|count| *count > 0));
         if !has_failed_result && record.totals.counts[CopyState::DeadLettered] == 0 {
-            return 0;
+            return Vec::new();
         }
 
         let is_standing = |copy: &DeviceCopy| {
@@ -174,6 +195,7 @@ impl Tracking {
                 None => copy.state == CopyState::DeadLettered && copy.is_replaceable,
             }
         };
-        self.records.copies(CopyRef::all_in(id)).filter(|(.., copy)| is_standing(copy)).count() as u64
+        let copies = self.records.copies(CopyRef::all_in(id)).map(|(.., copy)| copy);
+        copies.filter(is_standing).map(|copy| copy.number).collect()
     }
 }
