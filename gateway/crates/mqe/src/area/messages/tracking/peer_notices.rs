@@ -205,7 +205,7 @@ impl Outbox {
     }
 
     pub(super) fn on_record_changed(&mut self, record: &Record) {
-        if record.concerns_peers() {
+        if record.concerns_peers() || self.notices.contains_key(&record.msg_id) {
             self.outdated.insert(record.msg_id);
         }
     }
@@ -326,7 +326,8 @@ impl Tracking {
         records.iter().any(|record| judge(record).is_some())
     }
 
-    /// Returns what has been decided about a put here, or else at its origin. A message to one device needs a notice only once it is cancelled.
+    /// Returns what has been decided about a put here, or else at its origin. A message to one device needs a notice only once it is
+    /// cancelled.
     fn decision_about(&self, records: &[&Record], gateway: QMgrName) -> Option<Decision> {
         let mut own = records.iter().filter(|record| record.origin == Origin::Local).peekable();
         if own.peek().is_none() {
