@@ -15,6 +15,7 @@ use store::Id;
 use super::Tracking;
 use super::record::{CopyState, FIRST_ID, Origin, Record};
 use super::records::set_member;
+use super::versions::Head;
 use crate::DeviceName;
 use crate::area::common::{Version, WaveCounts};
 use crate::area::messages::Messages;
@@ -274,7 +275,7 @@ impl Tracking {
         let Outbox { notices, outdated, unconfirmed, .. } = &self.outbox;
         let is_unconfirmed = |(peer, _): &(QMgrName, Notice)| unconfirmed.contains(&(*peer, record.msg_id));
         record.concerns_peers()
-            && (self.head_of(record).is_some_and(|head| head.is_in_use())
+            && (self.head_of(record).is_some_and(Head::is_in_use)
                 || outdated.contains(&record.msg_id)
                 || notices.get(&record.msg_id).is_some_and(|notices| notices.iter().any(is_unconfirmed)))
     }
