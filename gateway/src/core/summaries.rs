@@ -7,7 +7,7 @@ use mqe::area::{CopyCounts, CopyState, DueSummary};
 
 use self::scan::{CopyScan, scan_copies};
 use crate::core::placement::Placement;
-use crate::core::placement::answers::listed_copies;
+use crate::core::placement::answers::{ScannedCopies, listed_copies};
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -62,7 +62,9 @@ impl Summaries {
             }
             let mut unit = Unit::begin(stores, turn);
 
-            let outcome = placement.send_summary(&summary, scan, &mut unit);
+            let CopyScan { counts, imported, brought, listed, .. } = scan;
+            let scanned = ScannedCopies { counts, imported, brought, listed };
+            let outcome = placement.send_summary(&summary, scanned, &mut unit);
             match outcome {
                 Ok(()) => unit.stores.area.summary_sent(&summary, &mut unit.record),
                 Err(_) => unit.stores.area.summary_failed(&summary),

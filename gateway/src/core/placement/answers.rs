@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mq_wire::{Ccsid, Encoding, Feedback, FormatName, Mqmd, Reason, ReportOptions};
 use mqe::DeviceMessage;
-use mqe::area::{CopyRef, CopyState, CopyView, DeliveryView, DueSummary};
+use mqe::area::{CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary};
 use qmgr::ReportKind;
 use serde_json::json;
 use store::DiskSpace;
@@ -31,6 +31,15 @@ pub(in crate::core) struct Summary {
     pub(in crate::core) listed: Vec<CopyReport>,
     /// See `CopyScan::brought`.
     pub(in crate::core) brought: u64,
+}
+
+/// The result of a visit to each copy that a summary covers. The fields are those of `CopyScan`.
+#[derive(Debug)]
+pub(in crate::core) struct ScannedCopies {
+    pub(in crate::core) counts: CopyCounts,
+    pub(in crate::core) imported: u64,
+    pub(in crate::core) brought: u64,
+    pub(in crate::core) listed: Vec<CopyReport>,
 }
 
 impl Placement {

@@ -17,8 +17,7 @@ use super::route::Sender;
 use super::topology::{MemberName, Topology};
 use super::{PREFIX, Sharding, to_json};
 use crate::core::placement::Placement;
-use crate::core::placement::answers::{LISTED_MAX, Summary, copy_report};
-use crate::core::summaries::scan::CopyScan;
+use crate::core::placement::answers::{LISTED_MAX, ScannedCopies, Summary, copy_report};
 use crate::core::turn::Turn;
 use crate::core::unit::Unit;
 use crate::core::unit::stores::Stores;
@@ -493,10 +492,10 @@ impl Placement {
     pub(in crate::core) fn send_summary(
         &self,
         due: &DueSummary,
-        scan: CopyScan,
+        scanned: ScannedCopies,
         unit: &mut Unit<'_>,
     ) -> Result<(), Reason> {
-        let CopyScan { counts, imported, brought, mut listed, .. } = scan;
+        let ScannedCopies { counts, imported, brought, mut listed } = scanned;
         let DueSummary { msg_id, is_cancellation, ref envelope, .. } = *due;
         let report = self.summarized(due, unit.stores).map(|view| DeliveryReport::new(&view, counts));
         if self.sharding.is_some() {

@@ -39,7 +39,8 @@ fn only_a_new_failure_of_a_peers_copy_halts_and_it_does_so_also_after_a_resume()
     let mut rollout = start("pilot,100%");
     let mut is_paused_after = |is_resumed, brought, brought_failed| {
         if is_resumed {
-            rollout.apply_request(RolloutRequest::Resume, &[], 0);
+            let counts = WaveCounts { brought, brought_failed, ..WaveCounts::default() };
+            rollout.apply_request(RolloutRequest::Resume, &[counts], 0);
         }
         review_with_brought(&mut rollout, [1, 0, 0, 0, 1], brought, brought_failed);
         rollout.pause().is_some()
