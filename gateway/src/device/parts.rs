@@ -17,6 +17,8 @@ use crate::net::{
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an interrupted put keeps its file.
 const FILE_KEPT_FOR: Duration = Duration::from_secs(24 * 3_600);
+/// How long a device has to resume a put that is only in memory, once it has reconnected. The put may have expired at the device.
+const RESUME_WITHIN: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
 pub(crate) struct MultipartPuts {
@@ -27,8 +29,16 @@ pub(crate) struct MultipartPuts {
 #[derive(Debug)]
 struct State {
     uploads: Uploads,
-    /// The puts whose connection has closed, with the time of the close and their memory reservation.
-    interrupted: BTreeMap<DeviceName, (Instant, MemoryReservation)>,
+    interrupted: BTreeMap<DeviceName, InterruptedPut>,
+}
+
+/// A put whose connection has closed.
+#[derive(Debug)]
+struct InterruptedPut {
+    since: Instant,
+    /// When its device last reconnected.
+    offered_at: Option<Instant>,
+    reservation: MemoryReservation,
 }
 
 impl MultipartPuts {
@@ -40,7 +50,11 @@ impl MultipartPuts {
 
     /// Updates WELCOME to announce multi-part puts, and how much of an interrupted put has been received.
     pub(super) fn update_welcome(&self, device: DeviceName, welcome: &mut Welcome) -> Uploader {
-        self.lock().uploads.welcome(device, welcome)
+        let mut state = self.lock();
+        if let Some(put) = state.interrupted.get_mut(&device) {
+            put.offered_at = Some(clock::instant());
+        }
+        state.uploads.welcome(device, welcome)
     }
 
     /// Adds a part, and returns the put once it is complete.
@@ -95,13 +109,13 @@ impl MultipartPuts {
         let mut state = self.lock();
         if state.uploads.received(&uploader.device()) == Some(received) {
             let on_disk = state.uploads.buffer(&uploader.device()).map_or(0, |buffer| buffer.moved_bytes());
-            state
-                .interrupted
-                .insert(uploader.device(), (clock::instant(), self.budget.reserve(received - on_disk)));
+            let reservation = self.budget.reserve(received - on_disk);
+            let put = InterruptedPut { since: clock::instant(), offered_at: None, reservation };
+            state.interrupted.insert(uploader.device(), put);
         }
     }
 
-    /// Drops interrupted puts whenever other uploads need their memory or disk space. Never returns.
+    /// Drops interrupted puts that are abandoned, or whose memory or disk space other uploads need. Never returns.
     pub(super) async fn sweep(&self) {
         loop {
             clock::sleep_until(Some(clock::instant() + SWEEP_INTERVAL)).await;
@@ -109,12 +123,13 @@ impl MultipartPuts {
             let lacks_disk = self.budget.take_spool_overflow();
             let now = clock::instant();
             let State { uploads, interrupted } = &mut *self.lock();
-            interrupted.retain(|device, (since, reservation)| {
+            interrupted.retain(|device, InterruptedPut { since, offered_at, reservation }| {
                 let has_file = uploads.buffer(device).is_some_and(|buffer| buffer.moved_bytes() > 0);
                 let needs_file = has_file && (lacks_disk || *since + FILE_KEPT_FOR <= now);
                 let needs_memory = lacks_memory && (!has_file || reservation.is_long());
-                let is_dropped =
-                    (needs_file || needs_memory) && *since + SenderKind::Device.contended_stall_max() <= now;
+                let is_abandoned = !has_file && offered_at.is_some_and(|at| at + RESUME_WITHIN <= now);
+                let is_dropped = (needs_file || needs_memory || is_abandoned)
+                    && *since + SenderKind::Device.contended_stall_max() <= now;
                 if is_dropped {
                     uploads.discard(device);
                 }
