@@ -97,6 +97,7 @@ impl Tracking {
             version: record.version().filter(|_| is_in_fleet),
             wave: record.wave().filter(|_| is_in_fleet),
             continues_retry: record.is_retry() && is_in_fleet,
+            // A result that is already known must not count in the peer's rollout, because the successes stay here.
             checksum: record.checksum().filter(|_| is_awaited),
             has_earlier_results: !is_awaited && !self.is_sharded,
             put_before_schedule: record.extras.as_ref().and_then(|extras| extras.put_before_schedule),

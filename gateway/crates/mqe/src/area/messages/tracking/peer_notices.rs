@@ -48,7 +48,7 @@ pub struct UnconfirmedStop {
     pub is_unsupported: bool,
 }
 
-/// What a record's copies have become at one peer.
+/// The transfers of a record's copies to one peer, and the results that the peer has reported.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct AtPeer {
     /// Counts the transfers, because each can create a record there that needs the notice too.
@@ -56,7 +56,7 @@ pub(super) struct AtPeer {
     results: Results,
 }
 
-/// What the origin has decided about a message.
+/// The state of a message at its origin.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Decision {
     origin: Box<str>,
@@ -287,7 +287,8 @@ impl Tracking {
     }
 
     pub(crate) fn has_notices_for(&self, peer: QMgrName) -> bool {
-        self.outbox.unconfirmed_by(peer).next().is_some()
+        // A link between members carries no notices, so those for a former peer would wake it endlessly.
+        !self.is_sharded && self.outbox.unconfirmed_by(peer).next().is_some()
     }
 
     pub(crate) fn unconfirmed_stops(&self) -> impl Iterator<Item = UnconfirmedStop> {
