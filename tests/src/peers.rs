@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::process::{Process, ProcessOutput};
-use crate::service::Service;
+use crate::service::{Service, free_address};
 
 /// The name of the file with the shared secret, in each service's folder.
 pub const SECRET_FILE: &str = "peer.secret";
@@ -99,13 +99,38 @@ impl Peers {
 pub fn add_peer(gateway: &Service, program: &'static str, name: &'static str) -> Service {
     let section = peer_section(gateway.names().1, gateway.devices(), gateway.devices());
     let added = start_gateway(Service::prepare(program), name, &section);
+    reload_with_peer(gateway, &added);
+    added
+}
+
+/// Makes two running gateways peers of each other.
+pub fn connect_peers(one: &Service, other: &Service) {
+    reload_with_peer(one, other);
+    reload_with_peer(other, one);
+}
+
+/// Configures a gateway as a hub without members, from its next start.
+pub fn replace_peers_with_sharding(gateway: &Service) {
+    let mut config: toml::Table = std::fs::read_to_string(gateway.config_file()).unwrap().parse().unwrap();
+    config.remove("peer");
+    let address = free_address();
+    let sharding =
+        format!("[sharding]\nlisten = '{address}'\nhub = '{address}'\nsecret_file = '{SECRET_FILE}'");
+    std::fs::write(gateway.config_file(), format!("{config}{sharding}")).unwrap();
+}
+
+fn write_secret(gateway: &Service) {
+    std::fs::write(gateway.folder().join(SECRET_FILE), "0123456789abcdef".repeat(2)).unwrap();
+}
+
+fn reload_with_peer(gateway: &Service, peer: &Service) {
+    write_secret(gateway);
     let config = std::fs::read_to_string(gateway.config_file()).unwrap();
-    let section = peer_section(name, added.devices(), added.devices());
+    let section = peer_section(peer.names().1, peer.devices(), peer.devices());
     std::fs::write(gateway.config_file(), format!("{config}\n{section}")).unwrap();
-    let mut command = Command::new(program);
+    let mut command = Command::new(gateway.program());
     command.args(["reload", "--data"]).arg(gateway.data());
     Process::run("reload", command, gateway.folder(), Duration::from_secs(90)).assert_success();
-    added
 }
 
 /// Runs `devices move` with the space-separated arguments in `args`.
@@ -122,7 +147,7 @@ fn peer_section(name: &str, address: SocketAddr, address_for_devices: SocketAddr
 }
 
 fn start_gateway(service: Service, name: &'static str, config: &str) -> Service {
-    std::fs::write(service.folder().join(SECRET_FILE), "0123456789abcdef".repeat(2)).unwrap();
+    write_secret(&service);
     let config = format!("[gateway]\nname = '{name}'\n[store]\nsegment_bytes = 1048576\n{config}");
     let mut service = service.with_protocols().with_names("QM1", name).with_config(&config);
     service.restart();

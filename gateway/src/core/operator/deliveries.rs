@@ -103,6 +103,10 @@ impl Core {
         turn: &mut Turn,
     ) -> OperationResult {
         let done = self.describe_rollout_request(msg_id, request, fleet, "is")?;
+        if self.overruled_origin(msg_id, request).is_some() {
+            self.stores.area.overrule_halt(msg_id, &mut turn.batch);
+            return Ok(done);
+        }
         let unit = Unit::begin(&mut self.stores, turn);
         let accepted = unit.stores.area.accept_rollout_request((msg_id, request), None, unit.id);
         unit.commit_or_back_out(accepted.is_ok(), &mut self.placement);
@@ -117,6 +121,11 @@ impl Core {
         fleet: Option<RetryReport>,
         verb: &str,
     ) -> OperationResult {
+        if let Some(origin) = self.overruled_origin(msg_id, request) {
+            return Ok(vec![format!(
+                "message {msg_id} {verb} released to the devices here, although its rollout is halted at {origin}"
+            )]);
+        }
         self.stores.area.check_rollout_request((msg_id, request), None, None)?;
         Ok(vec![match request {
             RolloutRequest::Pause => {
@@ -125,6 +134,13 @@ impl Core {
             RolloutRequest::Resume => format!("the rollout of message {msg_id} {verb} resumed"),
             _ => self.describe_retry(msg_id, fleet, verb)?,
         }])
+    }
+
+    /// Returns the peer whose halt a request would end here. A rollout of this gateway with the same MsgId takes precedence.
+    fn overruled_origin(&self, msg_id: MsgId, request: RolloutRequest) -> Option<&str> {
+        let area = &self.stores.area;
+        let is_own = area.check_rollout_request((msg_id, request), None, None).is_ok();
+        area.suspended_messages().remove(&msg_id).filter(|_| request == RolloutRequest::Resume && !is_own)
     }
 
     /// Counts the devices of this store that a retry concerns.

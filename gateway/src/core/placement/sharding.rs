@@ -177,6 +177,11 @@ impl Sharding {
             !area.has_moves(),
             "some devices are moving or have moved to a [[peer]]; finish the moves and remove those devices before you add [sharding]"
         );
+        if let Some((msg_id, origin)) = area.suspended_messages().pop_first() {
+            anyhow::bail!(
+                "devices wait for message {msg_id}, whose rollout is halted at {origin}; resume or cancel it before you add [sharding]"
+            );
+        }
         commit.set(NAME, self.name.to_string().into_bytes());
         area.pending_summaries().for_each(|msg_id| self.merges.await_summary(msg_id, self.name, commit));
         Ok(())

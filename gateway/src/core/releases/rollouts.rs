@@ -107,7 +107,7 @@ pub(in crate::core) fn problems_across_peers(stores: &Stores, placement: &Placem
     });
     let suspended = stores.area.suspended_messages().into_iter().map(|(msg_id, origin)| {
         format!(
-            "devices wait for message {msg_id}, whose rollout is halted at {origin}; resume or cancel it there, or cancel it here"
+            "devices wait for message {msg_id}, whose rollout is halted at {origin}; resume or cancel it there, or here for these devices alone"
         )
     });
     let failed = stores.area.failed_from_peers().into_iter().map(|(msg_id, names)| {

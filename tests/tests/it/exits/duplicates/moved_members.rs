@@ -164,13 +164,7 @@ fn keys_from_a_former_peer_apply_in_a_sharded_gateway() {
 
     let hub = &mut peers.gateways[1];
     hub.stop();
-    let mut config: toml::Table = fs::read_to_string(hub.config_file()).unwrap().parse().unwrap();
-    config.remove("peer");
-    let address = integration_tests::service::free_address();
-    let sharding =
-        format!("[sharding]\nlisten = '{address}'\nhub = '{address}'\nsecret_file = 'sharding.secret'");
-    fs::write(hub.config_file(), format!("{config}{sharding}")).unwrap();
-    fs::write(hub.config_file().with_file_name("sharding.secret"), "s".repeat(32)).unwrap();
+    integration_tests::peers::replace_peers_with_sharding(hub);
     hub.restart();
 
     for order in ["group", "direct", "end"] {

@@ -59,4 +59,11 @@ impl Area {
     pub fn suspended_messages(&self) -> BTreeMap<MsgId, &str> {
         self.messages.tracking().suspended_messages()
     }
+
+    /// Sends the copies of one of those, although its origin has not ended the halt.
+    #[doc(hidden)]
+    pub fn overrule_halt(&mut self, msg_id: MsgId, batch: &mut Batch) {
+        self.messages.overrule_halt(msg_id);
+        self.messages.commit(Transaction::default(), batch);
+    }
 }

@@ -102,6 +102,7 @@ impl Messages {
     pub(crate) fn limit_to_slots(&mut self, slots: &SlotSet) {
         self.tracking.is_sharded = true;
         self.tracking.records.limit_scopes(slots);
+        self.on_peers_changed();
     }
 
     pub(crate) fn wants_summary(&self, message: &DeviceMessage) -> Result<bool, TrackingError> {

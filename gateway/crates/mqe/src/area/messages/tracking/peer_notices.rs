@@ -48,12 +48,13 @@ pub struct UnconfirmedStop {
     pub is_unsupported: bool,
 }
 
-/// The transfers of a record's copies to one peer, and the results that the peer has reported.
+/// The transfers of a record's copies to another gateway, and the results that it has reported, directly or through peers.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct AtPeer {
     /// Counts the transfers, because each can create a record there that needs the notice too.
     transfers: u64,
-    results: Results,
+    /// Only one record of a put has them.
+    results: Option<Results>,
 }
 
 /// The state of a message at its origin.
@@ -65,6 +66,12 @@ pub(super) struct Decision {
     sequence: u32,
     /// Whether it has become current, so that a failure needs an operator.
     was_current: bool,
+    /// Whether an operator has ended its halt at a peer.
+    #[serde(default)]
+    is_overruled: bool,
+    /// The peer from which this gateway has first learnt of the message. These lead back to the origin without a cycle.
+    #[serde(default)]
+    upstream: Option<Box<str>>,
 }
 
 #[derive(Debug, Default)]
@@ -102,8 +109,8 @@ struct Put {
 enum Content {
     /// To each peer that has copies.
     Decision { decision: Decision, transfers: u64 },
-    /// To the origin.
-    Results(Results),
+    /// To the origin and upstream. They keep the name of their gateway, so that they count once on any route.
+    Results { gateway: Box<str>, results: Results },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd, Serialize, Deserialize)]
@@ -264,7 +271,7 @@ impl Tracking {
     /// Adds the copies of a rollout that peers have reported.
     pub(super) fn count_at_peers(&self, version: Version, sum: &mut WaveCounts) {
         let records = self.releases_of(version).filter_map(|id| self.records.get(id));
-        for (_, AtPeer { results, .. }) in records.flat_map(Record::at_peers) {
+        for results in records.flat_map(Record::at_peers).filter_map(|(_, at_peer)| at_peer.results) {
             sum.brought += results.copies;
             sum.brought_failed += results.failed;
         }
@@ -287,8 +294,7 @@ impl Tracking {
     }
 
     pub(crate) fn has_notices_for(&self, peer: QMgrName) -> bool {
-        // A link between members carries no notices, so those for a former peer would wake it endlessly.
-        !self.is_sharded && self.outbox.unconfirmed_by(peer).next().is_some()
+        self.outbox.unconfirmed_by(peer).next().is_some()
     }
 
     pub(crate) fn unconfirmed_stops(&self) -> impl Iterator<Item = UnconfirmedStop> {
@@ -300,7 +306,7 @@ impl Tracking {
                 // Nothing would end that problem at an older peer, so `deliveries cancel` lists its devices instead.
                 Content::Decision { decision, .. } if decision.state.is_final() => !is_unsupported,
                 Content::Decision { decision, .. } => decision.state == State::Halted,
-                Content::Results(_) => false,
+                Content::Results { .. } => false,
             };
             let mut records = self.records.with_msg_id(msg_id, FIRST_ID);
             let is_at_risk = self.outbox.notices_for(peer, msg_id).any(is_stop)
@@ -354,6 +360,8 @@ impl Tracking {
             state,
             sequence: head.halt_changes,
             was_current: head.was_current,
+            is_overruled: false,
+            upstream: None,
         })
     }
 
@@ -365,21 +373,29 @@ impl Tracking {
         for put in puts.iter().copied() {
             let records = Vec::from_iter(all().filter(|record| record.put() == put));
             let Some(decision) = self.decision_about(&records, gateway) else { continue };
+            let own_name = gateway.to_string();
             let mut transfers = BTreeMap::<_, u64>::new();
-            let mut results = Results::default();
+            let mut results = BTreeMap::<_, Results>::new();
             for record in records {
-                for (peer, copies) in record.at_peers().filter(|(peer, _)| **peer != *decision.origin) {
-                    *transfers.entry(peer).or_default() += copies.transfers;
+                for (peer, at_peer) in record.at_peers().filter(|(peer, _)| **peer != *decision.origin) {
+                    *transfers.entry(peer).or_default() += at_peer.transfers;
+                    results.extend(at_peer.results.map(|reported| (peer, reported)));
                 }
-                results.add(record);
+                results.entry(&own_name).or_default().add(record);
             }
 
             for (peer, transfers) in transfers {
                 let content = Content::Decision { decision: decision.clone(), transfers };
                 notices.push((peer.into(), Notice { put, content }));
             }
-            if !decision.state.is_final() && decision.origin.as_bytes() != gateway.trimmed() {
-                notices.push((decision.origin, Notice { put, content: Content::Results(results) }));
+            if decision.state.is_final() || *decision.origin == own_name {
+                continue;
+            }
+            for recipient in BTreeSet::from_iter(decision.upstream.into_iter().chain([decision.origin])) {
+                for (&gateway, &results) in results.iter().filter(|(gateway, _)| ***gateway != *recipient) {
+                    let content = Content::Results { gateway: gateway.into(), results };
+                    notices.push((recipient.clone(), Notice { put, content }));
+                }
             }
         }
         (!puts.is_empty()).then_some(notices)
@@ -427,10 +443,12 @@ impl Messages {
             return;
         }
         let tracking = &mut self.tracking;
+        // A member may have the name of a former peer, but its link carries no notices.
+        let peers = Some(&self.settings.peers).filter(|_| !tracking.is_sharded);
         while let Some(msg_id) = tracking.outbox.outdated.pop_first() {
             let addressed = |(name, notice): (Box<str>, Notice)| {
-                let peer = QMgrName::new(&name).ok().filter(|peer| self.settings.peers.contains_key(peer))?;
-                Some((peer, notice))
+                let peer = QMgrName::new(&name).ok()?;
+                peers?.contains_key(&peer).then_some((peer, notice))
             };
             let notices = tracking.derive_notices(msg_id, self.settings.gateway);
             let notices = notices.map(|all| all.into_iter().filter_map(addressed).collect());

@@ -22,8 +22,9 @@ impl Decision {
         if self.state.is_final() || stored.state.is_final() {
             return self.state > stored.state;
         }
-        (self.sequence, self.was_current) > (stored.sequence, stored.was_current)
-            || self.origin.as_bytes() == sender.trimmed()
+        let order = |it: &Self| (it.sequence, it.was_current, it.is_overruled);
+        let repeats_overruled = stored.is_overruled && self.sequence == stored.sequence;
+        order(self) > order(stored) || self.origin.as_bytes() == sender.trimmed() && !repeats_overruled
     }
 }
 
@@ -34,21 +35,30 @@ impl Tracking {
         records.filter(|(_, record)| record.decision().is_some_and(|it| it.state == State::Halted))
     }
 
-    fn store_results(&mut self, put: Put, peer: QMgrName, results: Results) {
+    /// Stores a gateway's results in place of its earlier ones: in a release at the origin, and elsewhere to pass them on.
+    fn store_results(&mut self, put: Put, gateway: Box<str>, results: Results) {
+        let has_earlier = |record: &Record| {
+            record.at_peers().any(|(name, at_peer)| *name == *gateway && at_peer.results.is_some())
+        };
         let records = self.records.with_msg_id(MsgId(put.msg_id), FIRST_ID);
-        let own = records.filter(|(_, record)| record.origin == Origin::Local && record.put() == put);
-        let Some((id, _)) = own.min_by_key(|(_, record)| !record.concerns_peers()) else { return };
+        let records = records.filter(|(_, record)| record.put() == put);
+        let rank = |it: &Record| (has_earlier(it), it.origin == Origin::Local, it.concerns_peers());
+        let Some((id, _)) = records.max_by_key(|(_, record)| rank(record)) else { return };
         self.records.change_extras(id, |extras| {
-            extras.at_peers.entry(peer.to_string().into()).or_default().results = results;
+            extras.at_peers.entry(gateway).or_default().results = Some(results);
         });
     }
 
     /// Stores a decision in the records that have come from peers. Returns whether it has cancelled any.
-    fn store_decision(&mut self, put: Put, sender: QMgrName, decision: &Decision, now_ms: u64) -> bool {
+    fn store_decision(&mut self, put: Put, sender: QMgrName, decision: Decision, now_ms: u64) -> bool {
         let records = self.records.with_msg_id(MsgId(put.msg_id), FIRST_ID);
         let brought = records.filter(|(_, record)| self.is_brought(record) && record.put() == put);
+        let brought = Vec::from_iter(brought);
+        let upstream = brought.iter().find_map(|(_, record)| record.decision()?.upstream.clone());
+        let upstream = upstream.or_else(|| Some(sender.to_string().into()));
+        let decision = Decision { upstream, ..decision };
         let mut has_cancelled = false;
-        for id in Vec::from_iter(brought.map(|(id, _)| id)) {
+        for id in Vec::from_iter(brought.into_iter().map(|(id, _)| id)) {
             let Some(record) = self.records.get(id) else { continue };
             let is_new = record.decision().is_none_or(|old| decision.replaces(old, sender));
             if is_new && decision.state.is_final() && !self.is_released_to_all_here(record) {
@@ -81,14 +91,28 @@ impl Messages {
         for Notice { put, content } in notices.notices {
             let msg_id = MsgId(put.msg_id);
             match content {
-                Content::Results(results) => self.tracking.store_results(put, peer, results),
+                Content::Results { gateway, results } => self.tracking.store_results(put, gateway, results),
                 Content::Decision { decision, .. } => {
-                    if self.tracking.store_decision(put, peer, &decision, now.wall_ms) {
+                    if self.tracking.store_decision(put, peer, decision, now.wall_ms) {
                         self.begin_cancellation(now, registry, (msg_id, BY_ORIGIN), Bytes::new(), tx);
                     }
                 }
             }
             self.tracking.outbox.outdated.insert(msg_id);
+        }
+        self.update_notices();
+    }
+
+    /// Lets the suspended copies of a message be sent, until its origin halts it anew.
+    pub(crate) fn overrule_halt(&mut self, msg_id: MsgId) {
+        let tracking = &mut self.tracking;
+        for id in Vec::from_iter(tracking.halted_at_origin(msg_id).map(|(id, _)| id)) {
+            tracking.records.change_extras(id, |extras| {
+                if let Some(decision) = &mut extras.decision {
+                    decision.state = State::Running;
+                    decision.is_overruled = true;
+                }
+            });
         }
         self.update_notices();
     }
