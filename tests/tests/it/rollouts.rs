@@ -5,6 +5,7 @@ mod letters;
 mod missed;
 mod options;
 mod peer_histories;
+mod peer_routes;
 mod peer_stops;
 mod peer_waves;
 mod peers;

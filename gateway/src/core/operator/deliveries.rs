@@ -123,7 +123,7 @@ impl Core {
     ) -> OperationResult {
         if let Some(origin) = self.overruled_origin(msg_id, request) {
             return Ok(vec![format!(
-                "message {msg_id} {verb} released to the devices here, although its rollout is halted at {origin}"
+                "message {msg_id} {verb} released to the devices here, until a further one fails; its rollout stays halted at {origin}"
             )]);
         }
         self.stores.area.check_rollout_request((msg_id, request), None, None)?;
@@ -139,8 +139,12 @@ impl Core {
     /// Returns the peer whose halt a request would end here. A rollout of this gateway with the same MsgId takes precedence.
     fn overruled_origin(&self, msg_id: MsgId, request: RolloutRequest) -> Option<&str> {
         let area = &self.stores.area;
-        let is_own = area.check_rollout_request((msg_id, request), None, None).is_ok();
-        area.suspended_messages().remove(&msg_id).filter(|_| request == RolloutRequest::Resume && !is_own)
+        if request != RolloutRequest::Resume
+            || area.check_rollout_request((msg_id, request), None, None).is_ok()
+        {
+            return None;
+        }
+        area.suspended_messages().remove(&msg_id)
     }
 
     /// Counts the devices of this store that a retry concerns.

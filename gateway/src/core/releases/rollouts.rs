@@ -23,7 +23,7 @@ const PAUSED: Feedback = Feedback(70_003);
 /// How long a rollout waits for complete counts, before the failures among the known ones can halt it.
 const COUNTS_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The maximum number of unconfirmed halts and cancellations that `status` names.
+/// The maximum number of unconfirmed halts, cancellations and failures that `status` names.
 const STOPS_LISTED_MAX: usize = 10;
 /// The number of devices that a problem names.
 const EXAMPLES_MAX: usize = 3;
@@ -105,6 +105,12 @@ pub(in crate::core) fn problems_across_peers(stores: &Stores, placement: &Placem
             "message {msg_id} is stopped here, but {peer} may still deliver the copies that have moved there ({cause}); cancel it there too"
         ))
     });
+    let unreported = stores.area.unconfirmed_failures().filter_map(|(peer, msg_id)| {
+        let cause = placement.departures.link_error(peer)?;
+        Some(format!(
+            "message {msg_id} has failed at devices, but {peer} cannot be told ({cause}), so it may not be stopped; see `mqe-gateway deliveries show {msg_id}`, and cancel it here if necessary"
+        ))
+    });
     let suspended = stores.area.suspended_messages().into_iter().map(|(msg_id, origin)| {
         format!(
             "devices wait for message {msg_id}, whose rollout is halted at {origin}; resume or cancel it there, or here for these devices alone"
@@ -117,7 +123,7 @@ pub(in crate::core) fn problems_across_peers(stores: &Stores, placement: &Placem
             "message {msg_id}, which has come from a peer, has failed at {devices}; send a new one, and see `mqe-gateway deliveries show {msg_id} --missing`"
         )
     });
-    unconfirmed.take(STOPS_LISTED_MAX).chain(suspended).chain(failed).collect()
+    unconfirmed.chain(unreported).take(STOPS_LISTED_MAX).chain(suspended).chain(failed).collect()
 }
 
 pub(in crate::core) fn paused_rollouts(

@@ -1,6 +1,6 @@
 //! A halt or cancellation stops the copies that have moved to a peer, and their failures there halt the rollout.
 
-use integration_tests::peers::{add_peer, connect_peers, move_device, replace_peers_with_sharding};
+use integration_tests::peers::{add_peer, move_device};
 use mq_wire::{Mqmd, MsgId};
 
 use super::missed::wait_for_list;
@@ -15,12 +15,12 @@ use super::*;
 use crate::requests::{self, with_folders};
 
 #[track_caller]
-fn wait_until_suspended(peer: &Service, id: &str) {
+pub(super) fn wait_until_suspended(peer: &Service, id: &str) {
     peer.wait_until_problem(&format!("for message {id}, whose rollout is halted at GATE1"));
 }
 
 #[track_caller]
-fn wait_until_cancelled(peer: &Service, id: &str, copies: u64) {
+pub(super) fn wait_until_cancelled(peer: &Service, id: &str, copies: u64) {
     wait_for_report(peer, id, "/counts/cancelled", copies);
 }
 
@@ -122,7 +122,7 @@ fn accepted_failure_does_not_halt_the_rollout_again_when_its_shop_moves() {
     succeeds(old, &format!("deliveries resume {id}"), "");
     wait_for_report(old, &id, "/counts/waiting", 2);
     move_shop(&peers, "SHOP1 SHOP2");
-    wait_for_report(old, &id, "/waves/1/brought", 1);
+    wait_for_report(old, &id, "/waves/1/brought", 2);
     assert_eq!(report(old, &id)["waves"][1]["brought_failed"], 0);
     assert_eq!(received(new, "SHOP2"), ["list"]);
 }
@@ -167,129 +167,6 @@ fn halt_follows_a_copy_through_a_second_move() {
     assert_eq!(wait_for_list(&third, "SHOP2"), ["list"]);
     end(old, "cancel", &id);
     wait_until_cancelled(&third, &id, 1);
-}
-
-#[test]
-fn failures_count_once_through_any_number_of_moves() {
-    for has_shortcut in [false, true] {
-        let mut peers = start_peers();
-        let mut third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
-        let fourth = add_peer(&third, GATEWAY, "GATE4");
-        let [old, new] = &mut peers.gateways;
-        succeeds(old, "devices add SHOP4", "");
-        let options = format!("{ONE_WAVE} {RESULT} {RETAIN} --property mqe_wave_failures=25");
-        let id = put_with_options_at_peer(old, "PRICES", "list", &options, 4);
-        move_device(old, "SHOP1 SHOP2 SHOP3 --to GATE2").assert_success();
-        move_device(new, "SHOP1 SHOP2 SHOP3 --to GATE3").assert_success();
-        move_device(&third, "SHOP2 SHOP3 --to GATE4").assert_success();
-        answer(&third, "SHOP1", &id, "failed");
-        wait_for_report(old, &id, "/waves/0/brought_failed", 1);
-
-        if has_shortcut {
-            connect_peers(old, &fourth);
-        }
-        for relay in [new, &mut third] {
-            relay.kill();
-            relay.restart();
-        }
-        answer(&fourth, "SHOP2", &id, "failed");
-        old.wait_until_problem("2 of the 4 devices in wave 1 failed");
-        wait_for_report(old, &id, "/waves/0/brought", 3);
-        wait_until_suspended(&fourth, &id);
-        assert_eq!([received(&fourth, "SHOP3").concat(), received(old, "SHOP4").concat()], ["", ""]);
-    }
-}
-
-#[test]
-fn failure_at_the_peer_counts_once_when_a_shop_of_an_earlier_wave_follows() {
-    let peers = start_peers();
-    let [old, new] = &peers.gateways;
-    let id = start_with_pilot(old, "SHOP1", &format!("{RETAIN} {RESULT} --property mqe_wave_failures=50"));
-    answer(old, "SHOP1", &id, "failed");
-    old.wait_until_problem("in wave 1 failed");
-    succeeds(old, &format!("deliveries resume {id}"), "");
-    wait_for_report(old, &id, "/counts/waiting", 2);
-    move_shop(&peers, "SHOP2 SHOP3");
-    answer(new, "SHOP2", &id, "failed");
-    wait_for_report(old, &id, "/waves/1/brought_failed", 1);
-
-    move_shop(&peers, "SHOP1");
-    answer(new, "SHOP3", &id, "failed");
-    let failures = || report(old, &id)["waves"][1]["brought_failed"].as_u64().filter(|count| *count > 1);
-    assert_eq!(wait::until("the second failure", TIMEOUT, failures), 2);
-}
-
-#[test]
-fn application_at_a_remote_source_controls_the_copies_at_a_third_gateway() {
-    let mut hq = remote::queue_manager(GATEWAY);
-    hq.restart();
-    let mut old = remote::gateway(GATEWAY, &hq, "", LISTED).with_protocols();
-    old.restart();
-    let new = add_peer(&old, GATEWAY, "GATE2");
-    let third = add_peer(&new, GATEWAY, "GATE3");
-    add_shops(&old, 3);
-    let id = put(&hq, "PRICES%/all", "list", &format!("{ONE_WAVE} {RESULT} {RETAIN}"));
-    wait_for_report(&old, &id, "/copies", 3);
-    move_device(&old, "SHOP1 SHOP2 SHOP3 --to GATE2").assert_success();
-    move_device(&new, "SHOP1 SHOP2 SHOP3 --to GATE3").assert_success();
-    answer(&third, "SHOP1", &id, "failed");
-    wait_until_suspended(&third, &id);
-
-    put(&hq, "SYSTEM.MQE.RESUME", &id, "");
-    assert_eq!(wait_for_list(&third, "SHOP2"), ["list"]);
-    put(&hq, "SYSTEM.MQE.CANCEL", &id, "");
-    wait_until_cancelled(&third, &id, 1);
-    assert_eq!(received(&third, "SHOP3"), [""; 0]);
-}
-
-#[test]
-fn resume_at_the_peer_releases_its_copies_for_good() {
-    let mut peers = start_peers();
-    let [old, new] = &mut peers.gateways;
-    succeeds(old, "devices add SHOP4", "");
-    let id = put_with_options_at_peer(old, "PRICES", "list", &format!("{ONE_WAVE} {RESULT} {RETAIN}"), 4);
-    move_device(old, "SHOP2 SHOP3 --to GATE2").assert_success();
-    answer(old, "SHOP1", &id, "failed");
-    wait_until_suspended(new, &id);
-    old.kill();
-
-    succeeds(new, &format!("deliveries resume {id} --dry-run"), "halted at GATE1");
-    assert_eq!(received(new, "SHOP2"), [""; 0]);
-    succeeds(new, &format!("deliveries resume {id}"), "halted at GATE1");
-    assert_eq!(wait_for_list(new, "SHOP2"), ["list"]);
-
-    // The start repeats the halt, and the move shows that the peer has had it.
-    new.kill();
-    new.restart();
-    old.restart();
-    move_device(old, "SHOP4 --to GATE2").assert_success();
-    assert_eq!([received(new, "SHOP3").concat(), received(new, "SHOP4").concat()], ["list", ""]);
-}
-
-#[test]
-fn gateway_with_suspended_copies_cannot_become_a_hub() {
-    let mut peers = start_peers();
-    let [old, new] = &mut peers.gateways;
-    let id = start_rollout(old, "list");
-    move_device(old, "SHOP2 --to GATE2").assert_success();
-    answer(old, "SHOP1", &id, "failed");
-    wait_until_suspended(new, &id);
-    old.kill();
-    new.stop();
-
-    let with_peer = std::fs::read_to_string(new.config_file()).unwrap();
-    replace_peers_with_sharding(new);
-    new.launch();
-    let refusal = new.wait_for_exit().stderr;
-    assert!(refusal.contains(&format!("message {id}, whose rollout is halted at GATE1")), "{refusal}");
-
-    std::fs::write(new.config_file(), with_peer).unwrap();
-    new.restart();
-    succeeds(new, &format!("deliveries resume {id}"), "");
-    new.stop();
-    replace_peers_with_sharding(new);
-    new.restart();
-    assert_eq!(wait_for_list(new, "SHOP2"), ["list"]);
 }
 
 #[test]

@@ -497,7 +497,7 @@ fn pause_says_where_the_failure_of_a_moved_shop_has_gone() {
     let id = halt(old, "list");
     move_shop(&peers, "SHOP1");
     old.wait_until_problem("in wave 1 failed; 1 device has moved to a peer");
-    fails(old, &format!("deliveries retry {id}"), "has moved to a peer is not retried");
+    fails(old, &format!("deliveries retry {id}"), "moved with their copies to or from a peer");
     new.wait_until_problem(&format!("{current} has failed at, or will not reach, 1 device (SHOP1)"));
 
     succeeds(new, "deliveries resend SHOP1", "again");

@@ -50,7 +50,7 @@ pub struct WaveCounts {
     /// In the latest wave: the devices that have brought the same data from a peer, or taken their copy to one. They are in none of
     /// the other counts.
     pub brought: u64,
-    /// Those of them at which it has failed since.
+    /// Those of them at which it has failed.
     pub brought_failed: u64,
 }
 
@@ -334,6 +334,11 @@ impl Rollout {
             return;
         }
         self.progress.is_provisional = self.halt_on_failures(counts, false) && !self.progress.is_watched;
+    }
+
+    /// Returns the number of waves whose failures a resume has accepted.
+    pub(crate) fn accepted_waves(&self) -> u8 {
+        self.progress.accepted
     }
 
     fn take_awaited_counts(&mut self) -> bool {

@@ -44,7 +44,13 @@ impl Area {
         self.messages.tracking().unconfirmed_stops()
     }
 
-    /// Returns the messages that are current at a peer and have failed at devices here, each with those devices.
+    /// Iterates over the messages whose failures a peer has not confirmed, each with that peer.
+    #[doc(hidden)]
+    pub fn unconfirmed_failures(&self) -> impl Iterator<Item = (QMgrName, MsgId)> {
+        self.messages.tracking().unconfirmed_failures()
+    }
+
+    /// Returns the messages from peers whose failures no rollout will act on, each with the devices at which it has failed.
     #[doc(hidden)]
     pub fn failed_from_peers(&self) -> Vec<(MsgId, Vec<DeviceName>)> {
         let names = |numbers: Vec<_>| {

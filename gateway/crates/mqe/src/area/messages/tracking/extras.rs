@@ -56,9 +56,15 @@ pub(super) struct Extras {
     /// For a message from a peer: the last decision of the gateway at which it was put.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) decision: Option<Box<Decision>>,
-    /// Whether its results were reported at a peer before their devices moved. The successes stay there, so these judge nothing.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_earlier_results: bool,
+    /// The peers that have sent that decision, and so lead to the origin.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) upstream: BTreeSet<Box<str>>,
+    /// The message's failures here when an operator released its copies despite the origin's halt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) accepted_failures: Option<i64>,
+    /// The failures that have left for peers, less those that have arrived from them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) moved_failures: i64,
     /// Whether it is a release of a message with `mqe_retain`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_retained: bool,
@@ -191,4 +197,8 @@ impl Version {
     pub(crate) fn lot(self, device: DeviceNumber) -> u32 {
         ((u64::from(device.0) ^ self.0).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as u32
     }
+}
+
+fn is_zero(number: &i64) -> bool {
+    *number == 0
 }

@@ -99,7 +99,6 @@ impl Tracking {
             continues_retry: record.is_retry() && is_in_fleet,
             // A result that is already known must not count in the peer's rollout, because the successes stay here.
             checksum: record.checksum().filter(|_| is_awaited),
-            has_earlier_results: !is_awaited && !self.is_sharded,
             put_before_schedule: record.extras.as_ref().and_then(|extras| extras.put_before_schedule),
             ..Extras::default()
         };
@@ -276,8 +275,11 @@ impl Messages {
         }
         let mut results = self.moving_results(number);
         results.retain(|(_, copy)| self.takes_count_along(*copy));
-        for (at, _) in results {
+        for (at, copy) in results {
             self.tracking.note_transfer(at.record, peer);
+            if copy.result.state().is_some_and(ResultState::is_failure) {
+                self.tracking.note_moved_failure(at.record, 1);
+            }
             self.tracking.records.update(at, |copy| {
                 copy.state = CopyState::Moved;
                 copy.result = StoredResult::NONE;
@@ -353,6 +355,9 @@ impl Messages {
             let Some(record) = record else { continue };
             if copy.result.text_index().is_some() {
                 copy.result = self.tracking.failure(record, &text);
+            }
+            if !copy.has_returned && copy.result.state().is_some_and(ResultState::is_failure) {
+                self.tracking.note_moved_failure(record, -1);
             }
             self.tracking.records.append(record, None, DeviceCopy { number: to.number, ..copy });
         }

@@ -76,7 +76,6 @@ impl Tracking {
                 record.is_retry(),
                 record.result_s(),
                 record.is_summarized(),
-                record.extras.as_ref().is_some_and(|extras| extras.has_earlier_results),
             );
             (record.address, record.queue, record.origin, record.put_at, record.is_cancelled, release)
         };

@@ -2,8 +2,9 @@
 //! (versions.md#copies-that-have-moved).
 //!
 //! A notice carries a state and not an event. It is derived from the records, so it can be repeated, and after a start
-//! both ends send all again.
+//! both ends send all again. Other gateways pass it on, so it has the time of its author, and the latest counts.
 
+mod failures;
 mod receive;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,16 +13,18 @@ use mq_wire::{MsgId, QMgrName};
 use serde::{Deserialize, Serialize};
 use store::Id;
 
+use self::failures::Results;
 use super::Tracking;
 use super::record::{CopyState, FIRST_ID, Origin, Record};
 use super::records::set_member;
 use super::versions::Head;
 use crate::DeviceName;
-use crate::area::common::{Version, WaveCounts};
 use crate::area::messages::Messages;
 
 /// The maximum number of messages in one frame.
 const FRAME_MESSAGES_MAX: usize = 1_000;
+/// The time of this gateway's own notice until it is compared with the previous one.
+const UNDATED: u64 = 0;
 /// How long after its last outcome a record is kept, so that a cancellation still finds its copies.
 const FOLLOWED_MS: u64 = 31 * 24 * 3_600_000;
 
@@ -62,16 +65,13 @@ pub(super) struct AtPeer {
 pub(super) struct Decision {
     origin: Box<str>,
     state: State,
-    /// The number of halts and resumes so far. It orders the decisions that other peers pass on.
+    /// The number of halts and resumes so far. It tells a new halt from the repeat of one.
     sequence: u32,
     /// Whether it has become current, so that a failure needs an operator.
     was_current: bool,
-    /// Whether an operator has ended its halt at a peer.
+    /// When the origin derived it, by its own clock.
     #[serde(default)]
-    is_overruled: bool,
-    /// The peer from which this gateway has first learnt of the message. These lead back to the origin without a cycle.
-    #[serde(default)]
-    upstream: Option<Box<str>>,
+    time_ms: u64,
 }
 
 #[derive(Debug, Default)]
@@ -123,12 +123,6 @@ enum State {
     RolledBack,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-struct Results {
-    copies: u64,
-    failed: u64,
-}
-
 impl PeerNotices {
     /// Returns whether there are none.
     pub fn is_empty(&self) -> bool {
@@ -144,6 +138,47 @@ impl PeerNotices {
     /// Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         rmp_serde::from_slice(bytes).ok()
+    }
+}
+
+impl Notice {
+    /// Gives this gateway's own notice the time of its previous one if nothing has changed, and otherwise a later time.
+    fn date(&mut self, previous: &[(QMgrName, Self)], now_ms: u64) {
+        let (author, time_ms) = self.content.authorship();
+        if time_ms != UNDATED {
+            return;
+        }
+        let mut earlier = previous.iter().map(|(_, notice)| notice);
+        let earlier = earlier.find(|it| it.put == self.put && it.content.authorship().0 == author);
+        let earlier_ms = earlier.map_or(UNDATED, |it| it.content.authorship().1);
+        self.content.set_time(earlier_ms);
+        if !earlier.is_some_and(|it| it.content.has_same_state(&self.content)) {
+            self.content.set_time(now_ms.max(earlier_ms + 1));
+        }
+    }
+}
+
+impl Content {
+    /// Returns the gateway that has derived it, and its time.
+    fn authorship(&self) -> (&str, u64) {
+        match self {
+            Self::Decision { decision, .. } => (&decision.origin, decision.time_ms),
+            Self::Results { gateway, results } => (gateway, results.time_ms),
+        }
+    }
+
+    fn set_time(&mut self, time_ms: u64) {
+        match self {
+            Self::Decision { decision, .. } => decision.time_ms = time_ms,
+            Self::Results { results, .. } => results.time_ms = time_ms,
+        }
+    }
+
+    fn has_same_state(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Decision { decision, .. }, Self::Decision { decision: theirs, .. }) => decision == theirs,
+            _ => self == other,
+        }
     }
 }
 
@@ -163,8 +198,8 @@ impl Record {
         self.extras.as_ref()?.decision.as_deref()
     }
 
-    pub(super) fn has_become_current_at_origin(&self) -> bool {
-        self.decision().is_some_and(|decision| decision.was_current && !decision.state.is_final())
+    fn accepted_failures(&self) -> Option<i64> {
+        self.extras.as_ref()?.accepted_failures
     }
 
     /// Returns whether a later decision about a group's message would need this record: to reach its copies at a peer, or to take
@@ -191,19 +226,6 @@ impl Record {
     fn put(&self) -> Put {
         let time = self.extras.as_ref().and_then(|extras| extras.put_before_schedule).unwrap_or(self.put_at);
         Put { msg_id: self.msg_id.0, address: self.address, time }
-    }
-}
-
-impl Results {
-    fn add(&mut self, record: &Record) {
-        let Some(extras) = record.extras.as_ref().filter(|extras| !extras.has_earlier_results) else {
-            return;
-        };
-        let counts = record.totals.counts;
-        let refused = counts[CopyState::DeadLettered];
-        self.copies +=
-            counts[CopyState::Waiting] + counts[CopyState::InDoubt] + counts[CopyState::Delivered] + refused;
-        self.failed += extras.results.failed.iter().sum::<u64>() + extras.results.missing + refused;
     }
 }
 
@@ -241,8 +263,11 @@ impl Outbox {
         self.unconfirmed.extend(addressed.map(|(msg_id, _)| (peer, *msg_id)));
     }
 
-    fn set_notices(&mut self, msg_id: MsgId, new: Option<Vec<(QMgrName, Notice)>>) {
+    fn set_notices(&mut self, msg_id: MsgId, mut new: Option<Vec<(QMgrName, Notice)>>, now_ms: u64) {
         let old = self.notices.remove(&msg_id).unwrap_or_default();
+        for (_, notice) in new.iter_mut().flatten() {
+            notice.date(&old, now_ms);
+        }
         self.notices.extend(new.map(|new| (msg_id, new)));
         let new = self.notices.get(&msg_id).map_or(&[][..], Vec::as_slice);
         for (peer, _) in &old {
@@ -265,15 +290,6 @@ impl Tracking {
             self.records.change_extras(id, |extras| {
                 extras.at_peers.entry(peer.to_string().into()).or_default().transfers += 1;
             });
-        }
-    }
-
-    /// Adds the copies of a rollout that peers have reported.
-    pub(super) fn count_at_peers(&self, version: Version, sum: &mut WaveCounts) {
-        let records = self.releases_of(version).filter_map(|id| self.records.get(id));
-        for results in records.flat_map(Record::at_peers).filter_map(|(_, at_peer)| at_peer.results) {
-            sum.brought += results.copies;
-            sum.brought_failed += results.failed;
         }
     }
 
@@ -321,19 +337,6 @@ impl Tracking {
         waiting.filter_map(|record| Some((record.msg_id, &*record.decision()?.origin))).collect()
     }
 
-    /// Returns whether a rollout that is no longer judged, because it has been replaced, has too many failures at peers.
-    fn fails_unwatched(&self, records: &[&Record]) -> bool {
-        let judge = |record: &Record| {
-            let rollout = record.extras.as_ref()?.rollout.as_ref()?;
-            let is_judged = record.kept().is_some() && !self.head_of(record)?.is_previous;
-            if is_judged || !rollout.has_ended() {
-                return None;
-            }
-            rollout.judge_brought(&self.delivery_of_version(record.msg_id, record.version()?)?.waves)
-        };
-        records.iter().any(|record| judge(record).is_some())
-    }
-
     /// Returns what has been decided about a put here, or else at its origin. A message to one device needs a notice only once it is
     /// cancelled.
     fn decision_about(&self, records: &[&Record], gateway: QMgrName) -> Option<Decision> {
@@ -360,8 +363,7 @@ impl Tracking {
             state,
             sequence: head.halt_changes,
             was_current: head.was_current,
-            is_overruled: false,
-            upstream: None,
+            time_ms: UNDATED,
         })
     }
 
@@ -373,33 +375,42 @@ impl Tracking {
         for put in puts.iter().copied() {
             let records = Vec::from_iter(all().filter(|record| record.put() == put));
             let Some(decision) = self.decision_about(&records, gateway) else { continue };
-            let own_name = gateway.to_string();
-            let mut transfers = BTreeMap::<_, u64>::new();
-            let mut results = BTreeMap::<_, Results>::new();
-            for record in records {
-                for (peer, at_peer) in record.at_peers().filter(|(peer, _)| **peer != *decision.origin) {
-                    *transfers.entry(peer).or_default() += at_peer.transfers;
-                    results.extend(at_peer.results.map(|reported| (peer, reported)));
-                }
-                results.entry(&own_name).or_default().add(record);
-            }
-
-            for (peer, transfers) in transfers {
-                let content = Content::Decision { decision: decision.clone(), transfers };
-                notices.push((peer.into(), Notice { put, content }));
-            }
-            if decision.state.is_final() || *decision.origin == own_name {
-                continue;
-            }
-            for recipient in BTreeSet::from_iter(decision.upstream.into_iter().chain([decision.origin])) {
-                for (&gateway, &results) in results.iter().filter(|(gateway, _)| ***gateway != *recipient) {
-                    let content = Content::Results { gateway: gateway.into(), results };
-                    notices.push((recipient.clone(), Notice { put, content }));
-                }
-            }
+            let contents = derive_contents(&records, &decision, &gateway.to_string());
+            notices.extend(contents.into_iter().map(|(peer, content)| (peer, Notice { put, content })));
         }
         (!puts.is_empty()).then_some(notices)
     }
+}
+
+/// Derives the notices about the records of one put: the decision for the gateways downstream, and all results for those upstream.
+fn derive_contents(records: &[&Record], decision: &Decision, own_name: &str) -> Vec<(Box<str>, Content)> {
+    let failed = records.iter().map(|record| record.own_failures()).sum();
+    let mut all_results = BTreeMap::from([(own_name, Results { failed, time_ms: UNDATED })]);
+    let mut downstream = BTreeMap::<_, u64>::new();
+    for (peer, at_peer) in records.iter().flat_map(|record| record.at_peers()) {
+        if *peer != *decision.origin {
+            *downstream.entry(peer).or_default() += at_peer.transfers;
+            all_results.extend(at_peer.results.map(|results| (peer, results)));
+        }
+    }
+
+    let mut contents = Vec::new();
+    for (peer, transfers) in downstream {
+        contents.push((peer.into(), Content::Decision { decision: decision.clone(), transfers }));
+    }
+    if decision.state.is_final() || *decision.origin == *own_name {
+        return contents;
+    }
+
+    let relays = records.iter().flat_map(|record| &record.extras).flat_map(|extras| &extras.upstream);
+    for peer in BTreeSet::from_iter(relays.chain([&decision.origin])) {
+        for (&gateway, &results) in &all_results {
+            if *gateway != **peer {
+                contents.push((peer.clone(), Content::Results { gateway: gateway.into(), results }));
+            }
+        }
+    }
+    contents
 }
 
 impl Messages {
@@ -443,16 +454,15 @@ impl Messages {
             return;
         }
         let tracking = &mut self.tracking;
-        // A member may have the name of a former peer, but its link carries no notices.
-        let peers = Some(&self.settings.peers).filter(|_| !tracking.is_sharded);
         while let Some(msg_id) = tracking.outbox.outdated.pop_first() {
             let addressed = |(name, notice): (Box<str>, Notice)| {
                 let peer = QMgrName::new(&name).ok()?;
-                peers?.contains_key(&peer).then_some((peer, notice))
+                // A member may have the name of a former peer, but its link carries no notices.
+                (self.settings.peers.contains_key(&peer) && !tracking.is_sharded).then_some((peer, notice))
             };
             let notices = tracking.derive_notices(msg_id, self.settings.gateway);
             let notices = notices.map(|all| all.into_iter().filter_map(addressed).collect());
-            tracking.outbox.set_notices(msg_id, notices);
+            tracking.outbox.set_notices(msg_id, notices, self.now.wall_ms);
             let is_halted = tracking.halted_at_origin(msg_id).next().is_some();
             set_member(&mut tracking.outbox.halted, msg_id, is_halted);
         }

@@ -6,25 +6,23 @@ use bytes::Bytes;
 use mq_wire::{MsgId, QMgrName};
 use store::Id;
 
-use super::{Content, Decision, Notice, PeerNotices, Put, Results, State};
+use super::{Content, Decision, Notice, PeerNotices, Put, State};
 use crate::Now;
 use crate::area::messages::Messages;
 use crate::area::messages::tracking::Tracking;
-use crate::area::messages::tracking::record::{CopyRef, FIRST_ID, Origin, Record};
+use crate::area::messages::tracking::record::{CopyRef, FIRST_ID, Record};
 use crate::area::messages::tracking::requests::BY_ORIGIN;
 use crate::area::messages::transaction::Transaction;
 use crate::area::registry::Registry;
 
 impl Decision {
-    /// Returns whether it takes the place of a stored one. The origin's own halt or resume always does, because a restore lowers
-    /// its sequence.
-    fn replaces(&self, stored: &Self, sender: QMgrName) -> bool {
+    /// Returns whether it takes the place of a stored one. The origin's own halt or resume always does, because its clock can
+    /// go back.
+    fn replaces(&self, stored: &Self, sender: &str) -> bool {
         if self.state.is_final() || stored.state.is_final() {
             return self.state > stored.state;
         }
-        let order = |it: &Self| (it.sequence, it.was_current, it.is_overruled);
-        let repeats_overruled = stored.is_overruled && self.sequence == stored.sequence;
-        order(self) > order(stored) || self.origin.as_bytes() == sender.trimmed() && !repeats_overruled
+        self.time_ms > stored.time_ms || *self.origin == *sender
     }
 }
 
@@ -35,39 +33,28 @@ impl Tracking {
         records.filter(|(_, record)| record.decision().is_some_and(|it| it.state == State::Halted))
     }
 
-    /// Stores a gateway's results in place of its earlier ones: in a release at the origin, and elsewhere to pass them on.
-    fn store_results(&mut self, put: Put, gateway: Box<str>, results: Results) {
-        let has_earlier = |record: &Record| {
-            record.at_peers().any(|(name, at_peer)| *name == *gateway && at_peer.results.is_some())
-        };
-        let records = self.records.with_msg_id(MsgId(put.msg_id), FIRST_ID);
-        let records = records.filter(|(_, record)| record.put() == put);
-        let rank = |it: &Record| (has_earlier(it), it.origin == Origin::Local, it.concerns_peers());
-        let Some((id, _)) = records.max_by_key(|(_, record)| rank(record)) else { return };
-        self.records.change_extras(id, |extras| {
-            extras.at_peers.entry(gateway).or_default().results = Some(results);
-        });
-    }
-
     /// Stores a decision in the records that have come from peers. Returns whether it has cancelled any.
-    fn store_decision(&mut self, put: Put, sender: QMgrName, decision: Decision, now_ms: u64) -> bool {
+    fn store_decision(&mut self, put: Put, sender: &str, decision: &Decision, now_ms: u64) -> bool {
         let records = self.records.with_msg_id(MsgId(put.msg_id), FIRST_ID);
         let brought = records.filter(|(_, record)| self.is_brought(record) && record.put() == put);
-        let brought = Vec::from_iter(brought);
-        let upstream = brought.iter().find_map(|(_, record)| record.decision()?.upstream.clone());
-        let upstream = upstream.or_else(|| Some(sender.to_string().into()));
-        let decision = Decision { upstream, ..decision };
         let mut has_cancelled = false;
-        for id in Vec::from_iter(brought.into_iter().map(|(id, _)| id)) {
+        for id in Vec::from_iter(brought.map(|(id, _)| id)) {
             let Some(record) = self.records.get(id) else { continue };
             let is_new = record.decision().is_none_or(|old| decision.replaces(old, sender));
             if is_new && decision.state.is_final() && !self.is_released_to_all_here(record) {
                 self.records.mark_cancelled(id);
                 has_cancelled = true;
             }
-            if is_new {
-                self.records.change_extras(id, |extras| extras.decision = Some(Box::new(decision.clone())));
-            }
+            self.records.change_extras(id, |extras| {
+                extras.upstream.insert(sender.into());
+                if !is_new {
+                    return;
+                }
+                let old = extras.decision.replace(Box::new(decision.clone()));
+                if old.is_none_or(|old| (old.state, old.sequence) != (decision.state, decision.sequence)) {
+                    extras.accepted_failures = None;
+                }
+            });
             if decision.state.is_final() {
                 self.adopt_ended(id, decision.state == State::RolledBack, now_ms);
             }
@@ -88,12 +75,15 @@ impl Messages {
         if notices.is_first {
             self.tracking.outbox.repeat_for(peer);
         }
+        let sender = peer.to_string();
         for Notice { put, content } in notices.notices {
             let msg_id = MsgId(put.msg_id);
             match content {
-                Content::Results { gateway, results } => self.tracking.store_results(put, gateway, results),
+                Content::Results { gateway, results } => {
+                    self.tracking.store_results(put, &sender, gateway, results)
+                }
                 Content::Decision { decision, .. } => {
-                    if self.tracking.store_decision(put, peer, decision, now.wall_ms) {
+                    if self.tracking.store_decision(put, &sender, &decision, now.wall_ms) {
                         self.begin_cancellation(now, registry, (msg_id, BY_ORIGIN), Bytes::new(), tx);
                     }
                 }
@@ -103,17 +93,14 @@ impl Messages {
         self.update_notices();
     }
 
-    /// Lets the suspended copies of a message be sent, until its origin halts it anew.
+    /// Lets the suspended copies of a message be sent here, until a further device fails or its origin halts it again.
     pub(crate) fn overrule_halt(&mut self, msg_id: MsgId) {
         let tracking = &mut self.tracking;
+        let failures = tracking.brought_failures(msg_id);
         for id in Vec::from_iter(tracking.halted_at_origin(msg_id).map(|(id, _)| id)) {
-            tracking.records.change_extras(id, |extras| {
-                if let Some(decision) = &mut extras.decision {
-                    decision.state = State::Running;
-                    decision.is_overruled = true;
-                }
-            });
+            tracking.records.change_extras(id, |extras| extras.accepted_failures = Some(failures));
         }
+        tracking.outbox.outdated.insert(msg_id);
         self.update_notices();
     }
 
@@ -124,6 +111,7 @@ impl Messages {
             record.is_cancelled
                 || tracking.is_stopped_here(record)
                 || tracking.is_released_to_all_here(record)
+                || record.accepted_failures().is_some_and(|it| tracking.brought_failures(record.msg_id) <= it)
         };
         let halted = tracking.outbox.halted.iter().flat_map(|msg_id| tracking.halted_at_origin(*msg_id));
         let suspended = halted.filter(|(_, record)| !is_decided_here(record));

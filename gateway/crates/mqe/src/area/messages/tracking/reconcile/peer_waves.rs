@@ -159,11 +159,11 @@ impl Tracking {
         }
     }
 
-    /// Returns the devices that have failed a peer's current message, by its MsgId. If its key has a version here, that names them.
+    /// Returns the devices that have failed a peer's message and need an operator, by its MsgId. If its key has a version here, that names them.
     pub(crate) fn failed_from_peers(&self) -> BTreeMap<MsgId, Vec<DeviceNumber>> {
         let mut failed = BTreeMap::<_, Vec<_>>::new();
         for (_, id) in &self.records.from_peers {
-            if let Some(record) = self.records.get(*id).filter(|record| record.has_become_current_at_origin())
+            if let Some(record) = self.records.get(*id).filter(|record| self.has_unjudged_failures(record))
                 && self
                     .versions
                     .in_use_with(Slot::new(DeviceNumber::NONE, record).key(), false)
