@@ -69,7 +69,7 @@ pub(crate) enum OperationError {
     )]
     NothingToRetry(mq_wire::MsgId),
     #[error(
-        "the devices at which message {0} has failed have left its group, or have been sent another version since; to end a pause, use `deliveries resume`"
+        "the devices at which message {0} has failed have left its group, have been at a peer, or have been sent another version since; to end a pause, use `deliveries resume`"
     )]
     FailuresSuperseded(mq_wire::MsgId),
     #[error(

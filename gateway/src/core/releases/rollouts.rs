@@ -108,7 +108,7 @@ pub(in crate::core) fn problems_across_peers(stores: &Stores, placement: &Placem
     let unreported = stores.area.unconfirmed_failures().filter_map(|(peer, msg_id)| {
         let cause = placement.departures.link_error(peer)?;
         Some(format!(
-            "message {msg_id} has failed at devices, but {peer} cannot be told ({cause}), so it may not be stopped; see `mqe-gateway deliveries show {msg_id}`, and cancel it here if necessary"
+            "message {msg_id} has failed at devices here or at another peer, but {peer} cannot be told ({cause}); to stop the copies that have come this way, cancel it here"
         ))
     });
     let suspended = stores.area.suspended_messages().into_iter().map(|(msg_id, origin)| {

@@ -6,7 +6,7 @@ use super::missed::wait_for_list;
 use super::peer_stops::{wait_until_cancelled, wait_until_suspended};
 use super::peer_waves::start_with_pilot;
 use super::peers::{answer, move_shop, start_peers, start_rollout};
-use super::replaced::{ONE_WAVE, wait_for_clean_status};
+use super::replaced::{ONE_WAVE, end, wait_for_clean_status};
 use super::versions::{put_with_options_at_peer, received};
 use super::*;
 
@@ -54,15 +54,69 @@ fn failure_counts_once_wherever_its_shop_goes_afterwards() {
 }
 
 #[test]
-fn failure_that_is_corrected_after_a_move_no_longer_counts() {
-    let peers = start_peers();
-    let [old, new] = &peers.gateways;
-    let id = start_tolerant_rollout(old);
-    answer(old, "SHOP1", &id, "failed");
-    move_to(old, "SHOP1", new);
-    wait_for_failures_at_peers(old, &id, 1);
-    assert_eq!(report_result(new, "SHOP1", &id, "applied"), 204);
-    wait_for_failures_at_peers(old, &id, 0);
+fn failures_stand_when_their_shops_move_during_a_retry() {
+    for is_taken_before_move in [false, true] {
+        let peers = start_peers();
+        let [old, new] = &peers.gateways;
+        let id = start_tolerant_rollout(old);
+        answer(old, "SHOP1", &id, "failed");
+        succeeds(old, &format!("deliveries retry {id}"), "1 device");
+        wait_for_report(old, &id, "/waves/0/retrying", 1);
+        if is_taken_before_move {
+            assert_eq!(received(old, "SHOP1"), ["list"]);
+        }
+        move_to(old, "SHOP1 SHOP2", new);
+        wait_for_failures_at_peers(old, &id, 1);
+
+        received(new, "SHOP1");
+        assert_eq!(report_result(new, "SHOP1", &id, "failed"), 204);
+        answer(new, "SHOP2", &id, "failed");
+        old.wait_until_problem("2 of the 5 devices in wave 1 failed");
+        assert_eq!(report(old, &id)["waves"][0]["brought_failed"], 2);
+    }
+}
+
+#[test]
+fn accepted_failure_neither_counts_again_nor_hides_another() {
+    for moves_before_resume in [false, true] {
+        let peers = start_peers();
+        let [old, new] = &peers.gateways;
+        succeeds(old, "devices add SHOP4 SHOP5", "");
+        let id =
+            start_with_pilot(old, "SHOP1", &format!("{RETAIN} {RESULT} --property mqe_wave_failures=34"));
+        answer(old, "SHOP1", &id, "failed");
+        old.wait_until_problem("in wave 1 failed");
+        if moves_before_resume {
+            move_to(old, "SHOP1", new);
+        }
+        succeeds(old, &format!("deliveries resume {id}"), "");
+        wait_for_report(old, &id, "/counts/waiting", 4);
+        move_to(old, if moves_before_resume { "SHOP2 SHOP3" } else { "SHOP1 SHOP2 SHOP3" }, new);
+
+        assert_eq!(report_result(new, "SHOP1", &id, "applied"), 204);
+        answer(new, "SHOP2", &id, "failed");
+        wait_for_report(old, &id, "/waves/1/brought_failed", 1 + u64::from(moves_before_resume));
+        answer(old, "SHOP4", &id, "applied");
+        assert_eq!(report(old, &id)["rollout"]["state"], "running");
+        answer(new, "SHOP3", &id, "failed");
+        old.wait_until_problem("2 of the 5 devices in wave 2 failed");
+    }
+}
+
+#[test]
+fn cancellation_at_a_relay_reaches_the_gateways_behind_it() {
+    for (address, options) in [("PRICES%/all", ONE_WAVE), ("PRICES%SHOP1", KEY)] {
+        let mut peers = start_peers();
+        let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
+        let [old, new] = &mut peers.gateways;
+        let id = put(old, address, "list", options);
+        wait_until_waiting(old, &id, if options == KEY { &["SHOP1"] } else { &["SHOP1", "SHOP2", "SHOP3"] });
+        move_to(old, "SHOP1", new);
+        move_to(new, "SHOP1", &third);
+        old.kill();
+        end(new, "cancel", &id);
+        wait_until_cancelled(&third, &id, 1);
+    }
 }
 
 #[test]
@@ -92,20 +146,19 @@ fn relay_that_was_down_does_not_undo_a_newer_count() {
     let [old, new] = &mut peers.gateways;
     let id = start_tolerant_rollout(old);
     move_to(old, "SHOP1 SHOP2 SHOP3", new);
-    move_to(new, "SHOP1", &third);
+    move_to(new, "SHOP1 SHOP2", &third);
     answer(&third, "SHOP1", &id, "failed");
     wait_for_failures_at_peers(old, &id, 1);
     new.kill();
     connect_peers(old, &third);
-    assert_eq!(report_result(&third, "SHOP1", &id, "applied"), 204);
-    wait_for_failures_at_peers(old, &id, 0);
+    answer(&third, "SHOP2", &id, "failed");
+    wait_for_failures_at_peers(old, &id, 2);
     third.kill();
 
+    // The relay starts with the first failure, and the move shows that the origin has had its notices.
     new.restart();
-    answer(new, "SHOP2", &id, "failed");
-    wait_for_failures_at_peers(old, &id, 1);
     move_to(new, "SHOP3", old);
-    assert_eq!(received(old, "SHOP3"), ["list"]);
+    assert_eq!(report(old, &id)["waves"][0]["brought_failed"], 2);
 }
 
 #[test]
@@ -117,7 +170,9 @@ fn peer_reports_failures_that_its_origin_cannot_learn_of() {
     wait_for_report(old, &id, "/waves/0/brought", 2);
     old.kill();
     answer(new, "SHOP1", &id, "failed");
-    new.wait_until_problem(&format!("{id} has failed at devices, but GATE1 cannot be told"));
+    new.wait_until_problem(&format!(
+        "{id} has failed at devices here or at another peer, but GATE1 cannot be told"
+    ));
     old.restart();
     wait_for_clean_status(new);
 
@@ -153,9 +208,9 @@ fn resume_at_a_peer_releases_only_its_own_copies_until_a_further_failure() {
     let mut peers = start_peers();
     let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
     let [old, new] = &mut peers.gateways;
-    succeeds(old, "devices add SHOP4 SHOP5", "");
-    let id = put_with_options_at_peer(old, "PRICES", "list", &format!("{ONE_WAVE} {RESULT} {RETAIN}"), 5);
-    move_to(old, "SHOP2 SHOP3 SHOP4 SHOP5", new);
+    succeeds(old, "devices add SHOP4 SHOP5 SHOP6", "");
+    let id = put_with_options_at_peer(old, "PRICES", "list", &format!("{ONE_WAVE} {RESULT} {RETAIN}"), 6);
+    move_to(old, "SHOP2 SHOP3 SHOP4 SHOP5 SHOP6", new);
     move_to(new, "SHOP2", &third);
     answer(old, "SHOP1", &id, "failed");
     wait_until_suspended(&third, &id);
@@ -169,7 +224,9 @@ fn resume_at_a_peer_releases_only_its_own_copies_until_a_further_failure() {
     new.wait_until_problem("has failed at 1 device (SHOP4)");
     assert_eq!(received(new, "SHOP5"), [""; 0]);
     succeeds(new, &format!("deliveries resume {id}"), "");
-    assert_eq!(wait_for_list(new, "SHOP5"), ["list"]);
+    assert_eq!(report_result(new, "SHOP4", &id, "applied"), 204);
+    answer(new, "SHOP5", &id, "failed");
+    wait_until_suspended(new, &id);
 }
 
 #[test]

@@ -290,7 +290,7 @@ pub enum TrackingError {
         max: u64,
     },
     /// The message with this MsgId has no waves.
-    #[error("message {0} is not a rollout: it has no property {WAVES}")]
+    #[error("message {0} is not a rollout: it has no property {WAVES}, or was put at a peer")]
     NoRollout(MsgId),
     /// The message with this MsgId is not known as a version.
     #[error(

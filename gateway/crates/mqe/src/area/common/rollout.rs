@@ -98,6 +98,8 @@ struct Progress {
     tolerated_retries: (u8, u64),
     /// The failures, with those of copies from or at a peer, that have not halted it. `None` until they are first counted.
     tolerated_brought: Option<u64>,
+    /// The failures of those copies that a resume has accepted.
+    accepted_brought: u64,
     /// Whether the stores have been told to withdraw its waiting copies.
     is_halted: bool,
     /// Whether it has ever been halted. Its waves then keep their sizes, because the withdrawn copies leave them when the halt
@@ -387,7 +389,7 @@ impl Rollout {
 
     /// Returns the failures of the copies from or at a peer, and if there are any, those of the waves that are judged too.
     fn failures_with_brought(&self, counts: &[WaveCounts]) -> u64 {
-        let brought: u64 = counts.iter().map(|wave| wave.brought_failed).sum();
+        let brought = brought_failures(counts).saturating_sub(self.progress.accepted_brought);
         let judged = self.progress.accepted + 1..=self.progress.released;
         if brought == 0 {
             0
@@ -398,6 +400,7 @@ impl Rollout {
 
     /// Halts it if it has too many failures, and returns whether it has.
     fn halt_on_failures(&mut self, counts: &[WaveCounts], is_complete: bool) -> bool {
+        self.progress.accepted_brought = self.progress.accepted_brought.min(brought_failures(counts));
         let found = self.find_failed_wave(counts, is_complete).or_else(|| self.judge_brought(counts));
         let Some((wave, failed, copies)) = found else {
             self.progress.tolerated_brought = Some(self.failures_with_brought(counts));
@@ -518,7 +521,8 @@ impl Rollout {
                 if has_paused_itself {
                     self.progress.passed = self.progress.released;
                     self.progress.accepted = self.progress.released;
-                    self.progress.tolerated_brought = Some(self.failures_with_brought(counts));
+                    self.progress.accepted_brought = brought_failures(counts);
+                    self.progress.tolerated_brought = Some(0);
                 }
                 self.end_pause(now_ms);
             }
@@ -684,6 +688,10 @@ impl Rollout {
         self.progress.absences.clear();
         self.progress.wave_began_ms = now_ms;
     }
+}
+
+fn brought_failures(counts: &[WaveCounts]) -> u64 {
+    counts.iter().map(|wave| wave.brought_failed).sum()
 }
 
 fn counts_of(wave: u8, counts: &[WaveCounts]) -> WaveCounts {

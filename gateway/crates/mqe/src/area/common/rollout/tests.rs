@@ -55,7 +55,7 @@ fn only_a_new_failure_of_a_peers_copy_halts_and_it_does_so_also_after_a_resume()
     for brought_failed in [2, 3] {
         review(&mut rollout, &[waiting, WaveCounts { brought: 5, brought_failed, ..waiting }], 0);
     }
-    assert_eq!(rollout.pause(), Some(Pause::Failures { wave: 2, failed: 3, copies: 7 }));
+    assert_eq!(rollout.pause(), Some(Pause::Failures { wave: 2, failed: 1, copies: 7 }));
 }
 
 #[test]

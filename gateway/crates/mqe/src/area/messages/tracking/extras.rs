@@ -62,9 +62,13 @@ pub(super) struct Extras {
     /// The message's failures here when an operator released its copies despite the origin's halt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) accepted_failures: Option<i64>,
-    /// The failures that have left for peers, less those that have arrived from them.
+    /// In a peer's record: the failures that were reported here. In a wave: those that have left for peers, less those that have
+    /// arrived from them.
     #[serde(skip_serializing_if = "is_zero")]
-    pub(super) moved_failures: i64,
+    pub(super) peer_failures: i64,
+    /// Whether it is a peer's retry. The failures that it repeats still count at the origin.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_moved_retry: bool,
     /// Whether it is a release of a message with `mqe_retain`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_retained: bool,

@@ -99,6 +99,7 @@ impl Tracking {
             continues_retry: record.is_retry() && is_in_fleet,
             // A result that is already known must not count in the peer's rollout, because the successes stay here.
             checksum: record.checksum().filter(|_| is_awaited),
+            is_moved_retry: (record.is_retry() || record.is_moved_retry()) && !self.is_sharded,
             put_before_schedule: record.extras.as_ref().and_then(|extras| extras.put_before_schedule),
             ..Extras::default()
         };

@@ -51,7 +51,7 @@ impl Tracking {
         Some(MovedRecord {
             address,
             is_early: record.is_early(),
-            is_retry: record.is_retry(),
+            is_retry: record.is_retry() || record.is_moved_retry(),
             is_exempt: record.is_exempt_at(at.position),
             is_cancelled: is_cancelled || self.requests.is_cancelling(msg_id),
             awaits_summary: self.part_reply(at, record).is_some(),
@@ -74,6 +74,7 @@ impl Tracking {
                 record.version(),
                 record.wave(),
                 record.is_retry(),
+                record.is_moved_retry(),
                 record.result_s(),
                 record.is_summarized(),
             );
@@ -134,6 +135,8 @@ impl Messages {
             extras.version = Some(Version(version));
             extras.wave = wave;
             extras.continues_retry = moved.is_retry;
+        } else if moved.is_retry {
+            record.extras.get_or_insert_default().is_moved_retry = true;
         }
         if checksum.is_some() {
             record.extras.get_or_insert_default().checksum = checksum;

@@ -13,7 +13,7 @@ use mq_wire::{MsgId, QMgrName};
 use serde::{Deserialize, Serialize};
 use store::Id;
 
-use self::failures::Results;
+use self::failures::{Results, results_for_upstream};
 use super::Tracking;
 use super::record::{CopyState, FIRST_ID, Origin, Record};
 use super::records::set_member;
@@ -374,8 +374,8 @@ impl Tracking {
         let mut notices = Vec::new();
         for put in puts.iter().copied() {
             let records = Vec::from_iter(all().filter(|record| record.put() == put));
-            let Some(decision) = self.decision_about(&records, gateway) else { continue };
-            let contents = derive_contents(&records, &decision, &gateway.to_string());
+            let decision = self.decision_about(&records, gateway);
+            let contents = derive_contents(&records, decision, &gateway.to_string());
             notices.extend(contents.into_iter().map(|(peer, content)| (peer, Notice { put, content })));
         }
         (!puts.is_empty()).then_some(notices)
@@ -383,32 +383,40 @@ impl Tracking {
 }
 
 /// Derives the notices about the records of one put: the decision for the gateways downstream, and all results for those upstream.
-fn derive_contents(records: &[&Record], decision: &Decision, own_name: &str) -> Vec<(Box<str>, Content)> {
-    let failed = records.iter().map(|record| record.own_failures()).sum();
-    let mut all_results = BTreeMap::from([(own_name, Results { failed, time_ms: UNDATED })]);
+fn derive_contents(
+    records: &[&Record],
+    decision: Option<Decision>,
+    own_name: &str,
+) -> Vec<(Box<str>, Content)> {
+    let open = decision.as_ref().filter(|decision| !decision.state.is_final());
+    let mut contents = match open {
+        Some(Decision { origin, .. }) if **origin != *own_name => {
+            results_for_upstream(records, origin, own_name)
+        }
+        _ => Vec::new(),
+    };
+
+    // A cancellation on the way stops the copies that have passed this gateway too.
+    let is_cancelled_here = (decision.is_none() || open.is_some())
+        && records.iter().all(|record| record.origin != Origin::Local)
+        && records.iter().any(|record| record.is_cancelled);
+    let decision = if is_cancelled_here {
+        let origin = decision.map_or_else(|| own_name.into(), |decision| decision.origin);
+        Decision { origin, state: State::Ended, sequence: 0, was_current: false, time_ms: UNDATED }
+    } else if let Some(decision) = decision {
+        decision
+    } else {
+        return contents;
+    };
+
     let mut downstream = BTreeMap::<_, u64>::new();
     for (peer, at_peer) in records.iter().flat_map(|record| record.at_peers()) {
         if *peer != *decision.origin {
             *downstream.entry(peer).or_default() += at_peer.transfers;
-            all_results.extend(at_peer.results.map(|results| (peer, results)));
         }
     }
-
-    let mut contents = Vec::new();
     for (peer, transfers) in downstream {
         contents.push((peer.into(), Content::Decision { decision: decision.clone(), transfers }));
-    }
-    if decision.state.is_final() || *decision.origin == *own_name {
-        return contents;
-    }
-
-    let relays = records.iter().flat_map(|record| &record.extras).flat_map(|extras| &extras.upstream);
-    for peer in BTreeSet::from_iter(relays.chain([&decision.origin])) {
-        for (&gateway, &results) in &all_results {
-            if *gateway != **peer {
-                contents.push((peer.clone(), Content::Results { gateway: gateway.into(), results }));
-            }
-        }
     }
     contents
 }

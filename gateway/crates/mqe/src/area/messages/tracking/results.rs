@@ -142,9 +142,15 @@ impl Tracking {
     }
 
     fn store_result(&mut self, at: CopyRef, number: DeviceNumber, result: StoredResult) {
+        let is_failure = |result: StoredResult| result.state().is_some_and(ResultState::is_failure);
+        let has_failed = is_failure(result);
+        if has_failed
+            && self.records.copy_at(at).is_some_and(|old| !old.has_returned && !is_failure(old.result))
+        {
+            self.note_failure(at.record);
+        }
         self.records.update(at, |copy| copy.result = result);
         let Some(version) = self.records.get(at.record).and_then(Record::version) else { return };
-        let has_failed = result.state().is_some_and(ResultState::is_failure);
         if self.records.copy_at(at).is_some_and(|copy| copy.has_returned) {
             // A retry stands for this copy, unless a success makes it unnecessary in time.
             if has_failed || self.versions.mark(version, number) != Mark::Failed {

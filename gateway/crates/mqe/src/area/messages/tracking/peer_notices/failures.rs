@@ -1,13 +1,16 @@
 //! Counts a message's failures across the gateways to which its copies have moved.
 //!
 //! A failure stays in the count of the gateway at which it was reported, although its result moves with the device. A move then
-//! changes no count, so the origin's sum is right however late each gateway's notice arrives.
+//! changes no count, so the origin's sum is right however late each gateway's notice arrives. A correction does not lower a peer's
+//! count either, because it could then hide a new failure behind one that a resume has accepted.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use mq_wire::{MsgId, QMgrName};
 use serde::{Deserialize, Serialize};
 use store::Id;
 
-use super::{Content, Notice, Put};
+use super::{Content, Notice, Put, UNDATED};
 use crate::area::common::{Version, WaveCounts};
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::record::{CopyState, FIRST_ID, Origin, Record};
@@ -15,7 +18,6 @@ use crate::area::messages::tracking::record::{CopyState, FIRST_ID, Origin, Recor
 /// One gateway's share of the failures of a put.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Results {
-    /// Negative if devices have corrected failures here that they had reported elsewhere.
     pub(super) failed: i64,
     /// When that gateway counted them, by its own clock.
     #[serde(default)]
@@ -23,12 +25,41 @@ pub(super) struct Results {
 }
 
 impl Record {
-    /// Returns its part of this gateway's share.
+    /// Returns the part of this gateway's share that is in a peer's record.
     pub(super) fn own_failures(&self) -> i64 {
-        let Some(extras) = &self.extras else { return 0 };
-        let reported = extras.results.failed.iter().sum::<u64>() + extras.results.missing;
-        (reported + self.totals.counts[CopyState::DeadLettered]).cast_signed() + extras.moved_failures
+        self.peer_failures() + self.totals.counts[CopyState::DeadLettered].cast_signed()
     }
+
+    pub(in crate::area::messages::tracking) fn is_moved_retry(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.is_moved_retry)
+    }
+
+    fn peer_failures(&self) -> i64 {
+        self.extras.as_ref().map_or(0, |extras| extras.peer_failures)
+    }
+}
+
+/// Derives the notices with this gateway's results, and with those that it passes on, for each peer that leads to the origin.
+pub(super) fn results_for_upstream(
+    records: &[&Record],
+    origin: &str,
+    own_name: &str,
+) -> Vec<(Box<str>, Content)> {
+    let failed = records.iter().map(|record| record.own_failures()).sum();
+    let mut all_results = BTreeMap::from([(own_name, Results { failed, time_ms: UNDATED })]);
+    let mut upstream = BTreeSet::from([origin]);
+    for extras in records.iter().flat_map(|record| &record.extras) {
+        all_results.extend(extras.at_peers.iter().filter_map(|(peer, it)| Some((&**peer, it.results?))));
+        upstream.extend(extras.upstream.iter().map(|peer| &**peer));
+    }
+
+    let mut contents = Vec::new();
+    for peer in upstream {
+        for (&gateway, &results) in all_results.iter().filter(|(gateway, _)| **gateway != peer) {
+            contents.push((peer.into(), Content::Results { gateway: gateway.into(), results }));
+        }
+    }
+    contents
 }
 
 impl Notice {
@@ -42,10 +73,17 @@ impl Notice {
 }
 
 impl Tracking {
-    /// Records that a failure in a record has left for a peer (1), or arrived from one (-1).
+    /// Records that a device has failed its copy in a record, which counts at the origin if that has come from a peer.
+    pub(in crate::area::messages::tracking) fn note_failure(&mut self, id: Id) {
+        if self.records.get(id).is_some_and(|record| self.is_brought(record) && !record.is_moved_retry()) {
+            self.records.change_extras(id, |extras| extras.peer_failures += 1);
+        }
+    }
+
+    /// Records that a failure in a wave has left for a peer (1), or arrived from one (-1).
     pub(in crate::area::messages::tracking) fn note_moved_failure(&mut self, id: Id, change: i64) {
-        if !self.is_sharded && !self.is_in_accepted_wave(id) {
-            self.records.change_extras(id, |extras| extras.moved_failures += change);
+        if self.records.get(id).is_some_and(|it| !it.is_retry() && self.is_in_judged_wave(it)) {
+            self.records.change_extras(id, |extras| extras.peer_failures += change);
         }
     }
 
@@ -55,25 +93,30 @@ impl Tracking {
         let mut moved = 0;
         let mut failed = 0;
         for record in self.releases_of(version).filter_map(|id| self.records.get(id)) {
-            let moved_failures = record.extras.as_ref().map_or(0, |extras| extras.moved_failures);
-            is_known |= moved_failures > 0;
-            moved += record.totals.counts[CopyState::Moved];
-            failed += moved_failures;
+            let departed = record.totals.counts[CopyState::Moved];
+            moved += departed;
+            failed += record.peer_failures();
+            if record.is_retry() && self.is_in_judged_wave(record) {
+                failed += departed.cast_signed();
+            }
             for results in record.at_peers().filter_map(|(_, at_peer)| at_peer.results) {
                 is_known = true;
                 failed += results.failed;
             }
         }
-        if is_known {
+        if is_known || failed > 0 {
             sum.brought += moved;
             sum.brought_failed += u64::try_from(failed).unwrap_or(0);
         }
     }
 
-    /// Iterates over the failures that a peer has yet to confirm.
+    /// Iterates over the failures that a peer has yet to confirm, unless their message is cancelled here.
     pub(crate) fn unconfirmed_failures(&self) -> impl Iterator<Item = (QMgrName, MsgId)> {
         let unconfirmed = self.outbox.unconfirmed.iter().copied();
-        unconfirmed.filter(|(peer, msg_id)| self.outbox.notices_for(*peer, *msg_id).any(Notice::has_failures))
+        unconfirmed.filter(|(peer, msg_id)| {
+            self.outbox.notices_for(*peer, *msg_id).any(Notice::has_failures)
+                && self.records.with_msg_id(*msg_id, FIRST_ID).any(|(_, record)| !record.is_cancelled)
+        })
     }
 
     /// Returns whether only an operator here can act on the failures in a peer's record: its message is current at its origin, is
@@ -121,13 +164,11 @@ impl Tracking {
         records.iter().any(|record| judge(record).is_some())
     }
 
-    /// Returns whether a resume has accepted the failures of a record's wave, so that they count nowhere.
-    fn is_in_accepted_wave(&self, id: Id) -> bool {
-        let Some((version, wave)) = self.records.get(id).and_then(|it| it.version().zip(it.wave())) else {
-            return false;
-        };
+    /// Returns whether a record is in a wave whose failures no resume has accepted. Members count their waves together instead.
+    fn is_in_judged_wave(&self, record: &Record) -> bool {
+        let Some((version, wave)) = record.version().zip(record.wave()) else { return false };
         let releases = self.releases_of(version).filter_map(|release| self.records.get(release));
-        let mut rollouts = releases.filter_map(|record| record.extras.as_ref()?.rollout.as_ref());
-        rollouts.any(|rollout| wave < rollout.accepted_waves())
+        let mut rollouts = releases.filter_map(|release| release.extras.as_ref()?.rollout.as_ref());
+        !self.is_sharded && rollouts.all(|rollout| wave >= rollout.accepted_waves())
     }
 }
