@@ -105,10 +105,11 @@ pub(in crate::core) fn problems_across_peers(stores: &Stores, placement: &Placem
             "message {msg_id} is stopped here, but {peer} may still deliver the copies that have moved there ({cause}); cancel it there too"
         ))
     });
-    let unreported = stores.area.unconfirmed_failures().filter_map(|(peer, msg_id)| {
+    let unreported = stores.area.unconfirmed_failures().filter_map(|(peer, msg_id, gateways)| {
         let cause = placement.departures.link_error(peer)?;
+        let gateways = gateways.join(", ");
         Some(format!(
-            "message {msg_id} has failed at devices here or at another peer, but {peer} cannot be told ({cause}); to stop the copies that have come this way, cancel it here"
+            "message {msg_id} has failed at devices of {gateways}, but {peer} cannot be told ({cause}); to stop it meanwhile, cancel it at each gateway that has copies"
         ))
     });
     let suspended = stores.area.suspended_messages().into_iter().map(|(msg_id, origin)| {

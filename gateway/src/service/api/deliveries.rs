@@ -151,16 +151,21 @@ pub(super) fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -
     }
     let held = if is_dry_run || is_running { report.moving } else { waiting };
     // A scheduled message that has followed its device belongs to the new gateway.
-    let is_followed =
-        report.rollout.is_some() || report.replace_key.is_some() && report.not_before_ms.is_none();
+    let may_be_followed = report.replace_key.is_some() && report.not_before_ms.is_none();
     let remarks = [
         (delivered, "too late", "delivered"),
         (in_doubt, "too late", "in doubt, so that the device may have them"),
-        if is_followed {
+        if report.rollout.is_some() {
             (
                 moved,
                 "note",
                 "moved with their device; the new gateway cancels those that still wait, unless it runs version 0.1.14",
+            )
+        } else if may_be_followed {
+            (
+                moved,
+                "note",
+                "moved with their device; the new gateway cancels those that still wait if the message was put here and it is later than version 0.1.14, so otherwise cancel it there too",
             )
         } else {
             (moved, "too late", "moved with their device; cancel the message at the new gateway too")

@@ -6,7 +6,7 @@ use super::missed::wait_for_list;
 use super::peer_stops::{wait_until_cancelled, wait_until_suspended};
 use super::peer_waves::start_with_pilot;
 use super::peers::{answer, move_shop, start_peers, start_rollout};
-use super::replaced::{ONE_WAVE, end, wait_for_clean_status};
+use super::replaced::{ONE_WAVE, wait_for_clean_status};
 use super::versions::{put_with_options_at_peer, received};
 use super::*;
 
@@ -104,19 +104,21 @@ fn accepted_failure_neither_counts_again_nor_hides_another() {
 }
 
 #[test]
-fn cancellation_at_a_relay_reaches_the_gateways_behind_it() {
-    for (address, options) in [("PRICES%/all", ONE_WAVE), ("PRICES%SHOP1", KEY)] {
-        let mut peers = start_peers();
-        let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
-        let [old, new] = &mut peers.gateways;
-        let id = put(old, address, "list", options);
-        wait_until_waiting(old, &id, if options == KEY { &["SHOP1"] } else { &["SHOP1", "SHOP2", "SHOP3"] });
-        move_to(old, "SHOP1", new);
-        move_to(new, "SHOP1", &third);
-        old.kill();
-        end(new, "cancel", &id);
-        wait_until_cancelled(&third, &id, 1);
-    }
+fn cancellation_at_a_relay_applies_only_there_and_failures_still_pass_it() {
+    let mut peers = start_peers();
+    let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
+    let [old, new] = &mut peers.gateways;
+    let id = start_tolerant_rollout(old);
+    move_to(old, "SHOP1 SHOP2 SHOP3", new);
+    move_to(new, "SHOP1 SHOP2", &third);
+    old.kill();
+    answer(&third, "SHOP1", &id, "failed");
+    new.wait_until_problem(&format!("{id} has failed at devices of GATE3, but GATE1 cannot be told"));
+    succeeds(new, &format!("deliveries cancel {id} --yes"), "otherwise cancel it there too");
+
+    answer(&third, "SHOP2", &id, "failed");
+    old.restart();
+    old.wait_until_problem("2 of the 5 devices in wave 1 failed");
 }
 
 #[test]
@@ -170,9 +172,7 @@ fn peer_reports_failures_that_its_origin_cannot_learn_of() {
     wait_for_report(old, &id, "/waves/0/brought", 2);
     old.kill();
     answer(new, "SHOP1", &id, "failed");
-    new.wait_until_problem(&format!(
-        "{id} has failed at devices here or at another peer, but GATE1 cannot be told"
-    ));
+    new.wait_until_problem(&format!("{id} has failed at devices of GATE2, but GATE1 cannot be told"));
     old.restart();
     wait_for_clean_status(new);
 

@@ -44,9 +44,9 @@ impl Area {
         self.messages.tracking().unconfirmed_stops()
     }
 
-    /// Iterates over the messages whose failures a peer has not confirmed, each with that peer.
+    /// Iterates over the messages whose failures a peer has not confirmed, each with that peer and the gateways that have them.
     #[doc(hidden)]
-    pub fn unconfirmed_failures(&self) -> impl Iterator<Item = (QMgrName, MsgId)> {
+    pub fn unconfirmed_failures(&self) -> impl Iterator<Item = (QMgrName, MsgId, Vec<&str>)> {
         self.messages.tracking().unconfirmed_failures()
     }
 

@@ -374,51 +374,27 @@ impl Tracking {
         let mut notices = Vec::new();
         for put in puts.iter().copied() {
             let records = Vec::from_iter(all().filter(|record| record.put() == put));
-            let decision = self.decision_about(&records, gateway);
-            let contents = derive_contents(&records, decision, &gateway.to_string());
+            let Some(decision) = self.decision_about(&records, gateway) else { continue };
+            let mut contents = decision_for_downstream(&records, &decision);
+            if !decision.state.is_final() && decision.origin.as_bytes() != gateway.trimmed() {
+                contents.extend(results_for_upstream(&records, &decision.origin, &gateway.to_string()));
+            }
             notices.extend(contents.into_iter().map(|(peer, content)| (peer, Notice { put, content })));
         }
         (!puts.is_empty()).then_some(notices)
     }
 }
 
-/// Derives the notices about the records of one put: the decision for the gateways downstream, and all results for those upstream.
-fn derive_contents(
-    records: &[&Record],
-    decision: Option<Decision>,
-    own_name: &str,
-) -> Vec<(Box<str>, Content)> {
-    let open = decision.as_ref().filter(|decision| !decision.state.is_final());
-    let mut contents = match open {
-        Some(Decision { origin, .. }) if **origin != *own_name => {
-            results_for_upstream(records, origin, own_name)
-        }
-        _ => Vec::new(),
-    };
-
-    // A cancellation on the way stops the copies that have passed this gateway too.
-    let is_cancelled_here = (decision.is_none() || open.is_some())
-        && records.iter().all(|record| record.origin != Origin::Local)
-        && records.iter().any(|record| record.is_cancelled);
-    let decision = if is_cancelled_here {
-        let origin = decision.map_or_else(|| own_name.into(), |decision| decision.origin);
-        Decision { origin, state: State::Ended, sequence: 0, was_current: false, time_ms: UNDATED }
-    } else if let Some(decision) = decision {
-        decision
-    } else {
-        return contents;
-    };
-
+/// Derives the notices with a decision about the records of one put, for each gateway that has its copies.
+fn decision_for_downstream(records: &[&Record], decision: &Decision) -> Vec<(Box<str>, Content)> {
     let mut downstream = BTreeMap::<_, u64>::new();
     for (peer, at_peer) in records.iter().flat_map(|record| record.at_peers()) {
         if *peer != *decision.origin {
             *downstream.entry(peer).or_default() += at_peer.transfers;
         }
     }
-    for (peer, transfers) in downstream {
-        contents.push((peer.into(), Content::Decision { decision: decision.clone(), transfers }));
-    }
-    contents
+    let content = |transfers| Content::Decision { decision: decision.clone(), transfers };
+    downstream.into_iter().map(|(peer, transfers)| (peer.into(), content(transfers))).collect()
 }
 
 impl Messages {

@@ -66,10 +66,6 @@ impl Notice {
     fn is_results(&self) -> bool {
         matches!(self.content, Content::Results { .. })
     }
-
-    fn has_failures(&self) -> bool {
-        matches!(self.content, Content::Results { results, .. } if results.failed > 0)
-    }
 }
 
 impl Tracking {
@@ -110,12 +106,15 @@ impl Tracking {
         }
     }
 
-    /// Iterates over the failures that a peer has yet to confirm, unless their message is cancelled here.
-    pub(crate) fn unconfirmed_failures(&self) -> impl Iterator<Item = (QMgrName, MsgId)> {
-        let unconfirmed = self.outbox.unconfirmed.iter().copied();
-        unconfirmed.filter(|(peer, msg_id)| {
-            self.outbox.notices_for(*peer, *msg_id).any(Notice::has_failures)
-                && self.records.with_msg_id(*msg_id, FIRST_ID).any(|(_, record)| !record.is_cancelled)
+    /// Iterates over the messages whose failures a peer has yet to confirm, with that peer and the gateways that have them.
+    pub(crate) fn unconfirmed_failures(&self) -> impl Iterator<Item = (QMgrName, MsgId, Vec<&str>)> {
+        self.outbox.unconfirmed.iter().filter_map(|&(peer, msg_id)| {
+            let failing = self.outbox.notices_for(peer, msg_id).filter_map(|notice| match &notice.content {
+                Content::Results { gateway, results } if results.failed > 0 => Some(&**gateway),
+                _ => None,
+            });
+            let gateways = Vec::from_iter(failing);
+            (!gateways.is_empty()).then_some((peer, msg_id, gateways))
         })
     }
 
