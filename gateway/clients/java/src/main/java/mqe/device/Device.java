@@ -1,15 +1,21 @@
 package mqe.device;
 
 import java.io.Closeable;
+import java.nio.charset.StandardCharsets;
+import java.util.Collections;
 import java.util.List;
+import java.util.Timer;
+import java.util.TimerTask;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
 
 /**
  * A device that receives and sends exactly once and in order, in the transactions of the application's database.
  *
- * <p>All methods are thread-safe. Open only one device on a database. Only {@link #run} and {@link #flush} use the network;
- * they retry through any outage, and {@link #trouble} describes it.
+ * <p>All methods are thread-safe. Only {@link #run} and {@link #flush} use the network. They retry through any outage, and while
+ * the database is full or busy; {@link #trouble} describes the cause. The first call locks the database against those of other
+ * processes, until {@link #close}.
  */
 public final class Device implements Closeable {
     private final DeviceOptions options;
@@ -17,6 +23,7 @@ public final class Device implements Closeable {
     private final Outbox outbox;
     private final RestoreGuard guard;
     private final DownloadDirectory downloads;
+    private final ProcessLock processLock;
     private Operation operation;
     private boolean isClosed;
 
@@ -24,12 +31,24 @@ public final class Device implements Closeable {
     private final class Operation {
         final Link sending = new Link(options);
         final Link receiving = new Link(options);
+        final Link reporting = new Link(options);
         final Sender sender = new Sender(database, outbox, guard, sending);
 
-        void stop() {
+        void stopTransfers() {
             receiving.close();
             sending.close();
             sender.wake();
+        }
+
+        void stop() {
+            stopTransfers();
+            reporting.close();
+        }
+
+        /** Lets the operator see why the device has stopped. */
+        void report(RestoredDatabaseException restore) {
+            reporting.reportAnywhere("/stopped", Collections.singletonMap("Content-Type", "text/plain; charset=utf-8"),
+                    restore.evidence.getBytes(StandardCharsets.UTF_8));
         }
     }
 
@@ -39,6 +58,7 @@ public final class Device implements Closeable {
         outbox = new Outbox(database);
         guard = new RestoreGuard(database);
         downloads = new DownloadDirectory(options.downloadDirectory, database);
+        processLock = new ProcessLock(database.file());
     }
 
     /**
@@ -66,30 +86,14 @@ public final class Device implements Closeable {
     public <E extends Exception> void run(Handler<E> handler) throws E, DeviceException, InterruptedException {
         Operation started = start();
         try {
+            database.retryWith(started.receiving);
             guard.start();
-            FutureTask<Void> sending = new FutureTask<>(() -> {
-                try {
-                    started.sender.run(false);
-                    return null;
-                } finally {
-                    started.receiving.close();
-                }
-            });
-            Thread thread = new Thread(sending, "mqe-sender");
-            Inbox inbox = new Inbox(options, database, downloads, started.receiving);
-            Receiver receiver = new Receiver(database, outbox, guard, started.sender, started.receiving, inbox);
-            thread.start();
-            try {
-                if (options.overtaking) {
-                    receiver.confirmLast();
-                }
-                receiver.run(handler);
-            } finally {
-                inbox.close();
-                started.stop();
-                join(thread);
-            }
-            rethrowFailure(sending);
+            sendAndReceive(started, handler);
+        } catch (Link.Stopped e) {
+            throwIfInterrupted();
+        } catch (RestoredDatabaseException e) {
+            started.report(e);
+            throw e;
         } finally {
             finish();
         }
@@ -103,12 +107,33 @@ public final class Device implements Closeable {
      * @throws InterruptedException if the thread is interrupted while it waits to retry
      */
     public void flush() throws DeviceException, InterruptedException {
-        Operation started = start();
+        sendAll(start());
+    }
+
+    /**
+     * Like {@link #flush()}, but gives up after a time. The entries that remain are sent by a later call.
+     *
+     * @param timeout the longest time to wait
+     * @param unit the unit of {@code timeout}
+     * @return true if every entry is accepted or refused; false after the timeout or {@link #close}
+     * @throws DeviceException if the device needs an operator; the subclass gives the cause
+     * @throws InterruptedException if the thread is interrupted while it waits to retry
+     */
+    public boolean flush(long timeout, TimeUnit unit) throws DeviceException, InterruptedException {
+        // Timer adds the delay to the current time.
+        long millis = Math.min(unit.toMillis(Syntax.range("the timeout", timeout, 0, Long.MAX_VALUE)), Long.MAX_VALUE / 4);
+        Timer timer = new Timer("mqe-flush-timeout", true);
         try {
-            guard.start();
-            started.sender.run(true);
+            Operation started = start();
+            timer.schedule(new TimerTask() {
+                @Override
+                public void run() {
+                    started.stop();
+                }
+            }, millis);
+            return sendAll(started);
         } finally {
-            finish();
+            timer.cancel();
         }
     }
 
@@ -118,22 +143,13 @@ public final class Device implements Closeable {
      * @param <E> the work's checked exception
      * @param work the changes and messages
      * @throws E if the work throws it; everything is rolled back
-     * @throws StorageException if the database fails
+     * @throws StorageException if the database fails, also if it is full or busy
+     * @throws IllegalStateException if the work begins or ends a transaction, or a nested one fails
      */
     public <E extends Exception> void transaction(Work<E> work) throws E, StorageException {
-        Transaction transaction = new Transaction(outbox, false);
-        try {
-            database.<Void, E>write(() -> {
-                work.run(transaction);
-                return null;
-            });
-        } finally {
-            transaction.close();
-        }
-        Operation running = operation();
-        if (running != null) {
-            running.sender.wake();
-        }
+        GuardedTransaction guarded = new GuardedTransaction(database);
+        guarded.run(work, new Transaction(outbox, guarded, false), null);
+        wakeSender();
     }
 
     /**
@@ -169,6 +185,26 @@ public final class Device implements Closeable {
     }
 
     /**
+     * Moves a refused entry to the end of the outbox. It does nothing if the entry has been resent or removed.
+     *
+     * @param entry an entry from {@link #refused}
+     * @throws StorageException if the database fails
+     */
+    public void resend(OutboxEntry entry) throws StorageException {
+        outbox.resend(entry);
+        wakeSender();
+    }
+
+    /**
+     * Changes the token from the next request on, also while the device runs.
+     *
+     * @param token the token, or null or empty for none
+     */
+    public void setToken(String token) {
+        options.token(token);
+    }
+
+    /**
      * Lets the device continue after a {@link RestoredDatabaseException}, and otherwise does nothing.
      * Stop any other copy first. Messages that were confirmed after the backup are not delivered again.
      *
@@ -196,7 +232,10 @@ public final class Device implements Closeable {
         return sending != null ? sending : running.receiving.trouble();
     }
 
-    /** Makes {@link #run} and {@link #flush} return, now and in future. Wait for them before closing the database. */
+    /**
+     * Makes {@link #run} and {@link #flush} return, now and in future, and then releases the lock on the database.
+     * Wait for them before closing the database.
+     */
     @Override
     public void close() {
         synchronized (this) {
@@ -206,16 +245,75 @@ public final class Device implements Closeable {
         if (running != null) {
             running.stop();
         }
+        processLock.close();
+    }
+
+    private <E extends Exception> void sendAndReceive(Operation started, Handler<E> handler)
+            throws E, DeviceException, InterruptedException {
+        FutureTask<Void> sending = new FutureTask<>(() -> {
+            try {
+                database.retryWith(started.sending);
+                started.sender.run(false);
+            } catch (Link.Stopped e) {
+                // The receiver has ended, and reports the outcome.
+            } finally {
+                started.receiving.close();
+            }
+            return null;
+        });
+        Thread thread = new Thread(sending, "mqe-sender");
+        Inbox inbox = new Inbox(options, database, downloads, started.receiving);
+        Receiver receiver = new Receiver(database, outbox, guard, started.sender, started.receiving, inbox);
+
+        thread.start();
+        try {
+            if (options.overtaking) {
+                receiver.confirmLast();
+            }
+            receiver.run(handler);
+        } catch (Link.Stopped e) {
+            throwIfInterrupted();
+        } finally {
+            inbox.close();
+            started.stopTransfers();
+            join(thread);
+        }
+        rethrowFailure(sending);
+    }
+
+    /** Sends the outbox on this thread, and finishes the operation. Returns whether the outbox is empty. */
+    private boolean sendAll(Operation started) throws DeviceException, InterruptedException {
+        try {
+            database.retryWith(started.sending);
+            guard.start();
+            return started.sender.run(true);
+        } catch (Link.Stopped e) {
+            throwIfInterrupted();
+            return false;
+        } catch (RestoredDatabaseException e) {
+            started.report(e);
+            throw e;
+        } finally {
+            finish();
+        }
+    }
+
+    private void wakeSender() {
+        Operation running = operation();
+        if (running != null) {
+            running.sender.wake();
+        }
     }
 
     private synchronized Operation operation() {
         return operation;
     }
 
-    private synchronized Operation start() {
+    private synchronized Operation start() throws DeviceException {
         if (operation != null) {
             throw new IllegalStateException("the device is already running");
         }
+        processLock.start();
         operation = new Operation();
         if (isClosed) {
             operation.stop();
@@ -224,7 +322,15 @@ public final class Device implements Closeable {
     }
 
     private synchronized void finish() {
+        database.retryWith(null);
+        processLock.finish();
         operation = null;
+    }
+
+    private static void throwIfInterrupted() throws InterruptedException {
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
     }
 
     /** Waits despite interrupts, because the application may close the database as soon as run returns. */

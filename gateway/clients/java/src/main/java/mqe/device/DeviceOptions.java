@@ -1,6 +1,8 @@
 package mqe.device;
 
 import java.io.File;
+import java.net.InetSocketAddress;
+import java.net.Proxy;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.util.ArrayList;
@@ -13,7 +15,9 @@ public final class DeviceOptions implements Cloneable {
 
     final List<String> addresses = new ArrayList<>();
     final String deviceId;
-    String token;
+    /** {@link Device#setToken} changes it in the device's copy. */
+    volatile String token;
+    Proxy proxy = Proxy.NO_PROXY;
     SSLSocketFactory tls;
     int timeoutMillis = 15_000;
     int pollSeconds = 30;
@@ -69,6 +73,18 @@ public final class DeviceOptions implements Cloneable {
             throw new IllegalArgumentException("with TLS, every address must start with https://");
         }
         tls = factory;
+        return this;
+    }
+
+    /**
+     * Sends every request through a forward HTTP proxy. The system's proxy settings are never used.
+     * The proxy can read the token unless the addresses start with {@code https://}.
+     *
+     * @param url {@code http://HOST:PORT}, or null or empty for none
+     * @return these settings
+     */
+    public DeviceOptions proxy(String url) {
+        proxy = url == null || url.trim().isEmpty() ? Proxy.NO_PROXY : httpProxy(url.trim());
         return this;
     }
 
@@ -150,6 +166,22 @@ public final class DeviceOptions implements Cloneable {
 
     private static boolean isSecure(String address) {
         return address.startsWith("https:");
+    }
+
+    private static Proxy httpProxy(String url) {
+        // The message omits the URL, which may contain a password.
+        String rule = "a proxy must be http://HOST:PORT, without a user or path";
+        URI uri;
+        try {
+            uri = new URI(url);
+        } catch (URISyntaxException e) {
+            throw new IllegalArgumentException(rule + ": " + e.getReason());
+        }
+        if (!url.replaceAll("/$", "").equals("http://" + uri.getHost() + ":" + uri.getPort()) || uri.getPort() < 1) {
+            throw new IllegalArgumentException(rule);
+        }
+        // The name is resolved for each connection, because the device may start offline.
+        return new Proxy(Proxy.Type.HTTP, InetSocketAddress.createUnresolved(uri.getHost(), uri.getPort()));
     }
 
     private static String baseUrl(String address) {

@@ -77,7 +77,7 @@ final class DownloadDirectory {
         }
     }
 
-    File writeShort(byte[] body) throws StorageException {
+    void writeShort(byte[] body) throws StorageException {
         create();
         remove(SHORT);
         try (FileOutputStream out = new FileOutputStream(file(SHORT))) {
@@ -86,7 +86,6 @@ final class DownloadDirectory {
         } catch (IOException e) {
             throw failure(e);
         }
-        return file(SHORT);
     }
 
     boolean isIntact(String digest) throws StorageException {

@@ -2,6 +2,7 @@ package mqe.device;
 
 import java.io.File;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
@@ -62,6 +63,48 @@ final class Inbox {
         }
         isOvertakingDue = options.overtaking;
         return delivery;
+    }
+
+    /** Fetches the properties that were too long for a header. Returns null if the gateway no longer has the message. */
+    Message fetchProperties(Delivery delivery) throws IOException, DeviceException {
+        String uid = delivery.message.uid();
+        Response response = link.request("GET", "/messages/" + Syntax.encode(uid) + "/properties", Link.NO_HEADERS, null);
+        if (response.status == 404) {
+            // After a move, the same body arrives with another uid.
+            return null;
+        }
+        if (response.status == 410) {
+            discard(delivery.digest);
+            return null;
+        }
+        if (response.status != 200 || !uid.equals(response.header("Mq-Uid"))) {
+            throw link.unexpected(response);
+        }
+        try {
+            return delivery.message.withProperties(new String(response.body, StandardCharsets.UTF_8));
+        } catch (IllegalArgumentException e) {
+            throw new IOException("the response has invalid properties", e);
+        }
+    }
+
+    /**
+     * Provides the message's file for a call of the handler, which may have moved it in an earlier call.
+     * Returns false if the body must be downloaded again, which the next turn does.
+     */
+    boolean provideFile(Delivery delivery) throws StorageException {
+        if (!options.bodyFiles) {
+            return true;
+        }
+        if (delivery.digest.equals(DownloadDirectory.SHORT)) {
+            directory.writeShort(delivery.message.responseBody());
+            return true;
+        }
+        if (directory.file(delivery.digest).exists()) {
+            return true;
+        }
+        close();
+        unfinished.put(delivery.message.uid(), delivery.digest);
+        return false;
     }
 
     /** Deletes a body, unless an unfinished download has the same one. */
@@ -125,7 +168,7 @@ final class Inbox {
     }
 
     /** Requests what a file lacks. Returns null if the file was unusable and is deleted. */
-    private Response get(String path, String digest, int waitSeconds) throws IOException {
+    private Response get(String path, String digest, int waitSeconds) throws IOException, DeviceException {
         long size = digest == null ? 0 : directory.file(digest).length();
         Map<String, String> headers = new HashMap<>();
         if (size > 0) {
@@ -156,7 +199,7 @@ final class Inbox {
                 return new Delivery(message, digest, false);
             }
             if (response.stream == null) {
-                Message whole = options.bodyFiles ? new Message(response, null, directory.writeShort(response.body)) : message;
+                Message whole = options.bodyFiles ? new Message(response, null, directory.file(digest)) : message;
                 return new Delivery(whole, digest, false);
             }
             start(response, digest, requested);

@@ -13,17 +13,19 @@ import java.util.List;
  */
 public final class JdbcStorage implements Storage {
     private final Connection connection;
+    /** Set while the application's code runs in a transaction of the device. */
+    private final ThreadLocal<JdbcGuard> activeGuard = new ThreadLocal<>();
+    private int lastSavepointId;
 
     /**
      * Wraps a connection, and makes its commits durable.
      *
      * @param connection a connection in auto-commit mode, which the application closes
-     * @throws StorageException if the database fails
+     * @throws StorageException if the database fails, or does not allow {@code PRAGMA synchronous = FULL}
      */
     public JdbcStorage(Connection connection) throws StorageException {
         this.connection = connection;
-        // With FULL and a rollback journal, a power loss can undo the last commit after its message was confirmed.
-        execute("PRAGMA synchronous = EXTRA");
+        Durability.raise(this, () -> Durability.level(this));
     }
 
     @Override
@@ -44,9 +46,12 @@ public final class JdbcStorage implements Storage {
 
     @Override
     public void execute(String sql, Object... arguments) throws StorageException {
-        try (PreparedStatement statement = connection.prepareStatement(sql)) {
-            bind(statement, arguments);
-            statement.execute();
+        JdbcGuard guard = activeGuard.get();
+        if (guard != null) {
+            guard.check(sql);
+        }
+        try {
+            run(sql, arguments);
         } catch (SQLException e) {
             throw failure(sql, e);
         }
@@ -72,13 +77,45 @@ public final class JdbcStorage implements Storage {
         }
     }
 
+    JdbcGuard newGuard() throws StorageException {
+        return new JdbcGuard(this, connection);
+    }
+
+    void setGuard(JdbcGuard guard) {
+        if (guard == null) {
+            activeGuard.remove();
+        } else {
+            activeGuard.set(guard);
+        }
+    }
+
+    /** Returns whether the application has called setSavepoint since the last call. It sets one itself, to see the driver's count. */
+    boolean hasNewSavepoints() throws SQLException {
+        int expected = lastSavepointId + 1;
+        lastSavepointId = connection.setSavepoint().getSavepointId();
+        return lastSavepointId != expected;
+    }
+
+    /** Runs a statement without the guard. */
+    void run(String sql, Object... arguments) throws SQLException {
+        try (PreparedStatement statement = connection.prepareStatement(sql)) {
+            bind(statement, arguments);
+            statement.execute();
+        }
+    }
+
     private static void bind(PreparedStatement statement, Object[] arguments) throws SQLException {
         for (int i = 0; i < arguments.length; i++) {
             statement.setObject(i + 1, arguments[i]);
         }
     }
 
-    private static StorageException failure(String sql, SQLException cause) {
-        return new StorageException("the database failed in \"" + sql + "\": " + cause.getMessage(), cause);
+    private StorageException failure(String sql, SQLException cause) {
+        StorageException failure = new StorageException("the database failed in \"" + sql + "\": " + cause.getMessage(), cause);
+        JdbcGuard guard = activeGuard.get();
+        if (guard != null) {
+            guard.failed(failure);
+        }
+        return failure;
     }
 }

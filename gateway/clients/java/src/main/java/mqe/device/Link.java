@@ -5,10 +5,11 @@ import java.io.OutputStream;
 import java.net.HttpRetryException;
 import java.net.HttpURLConnection;
 import java.net.ProtocolException;
-import java.net.Proxy;
 import java.net.URI;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Random;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -38,8 +39,12 @@ final class Link {
     private final Waiter waiter = new Waiter();
     private volatile HttpURLConnection current;
     private volatile String trouble;
+    private volatile String localTrouble;
     private int address;
     private boolean isAddressProven;
+    /** Whether the response to the last probe had the header Mq-Gateway. */
+    private boolean isGatewayMarked;
+    private String sentToken;
     private long failures;
     private int misdirections;
     private long retryAfterMillis;
@@ -47,6 +52,11 @@ final class Link {
     /** A step of the protocol that is safe to repeat. */
     interface Attempt<T> {
         T run() throws IOException, DeviceException;
+    }
+
+    /** Unwinds run or flush when the link is closed, or the thread interrupted, during a wait for the device's own storage. */
+    static final class Stopped extends RuntimeException {
+        private static final long serialVersionUID = 1L;
     }
 
     Link(DeviceOptions options) {
@@ -75,30 +85,68 @@ final class Link {
         return null;
     }
 
-    /** Makes one request for a path below the device's URL. */
-    Response request(String method, String path, Map<String, String> headers, byte[] body) throws IOException {
+    /** Posts a report that the device can do without, and ignores any failure. Returns whether the gateway has accepted it. */
+    boolean report(String path, Map<String, String> headers, byte[] body) {
+        try {
+            return !isClosed() && request("POST", path, headers, body).status == 204;
+        } catch (IOException | DeviceException e) {
+            LOG.log(Level.FINE, "cannot report " + path, e);
+            return false;
+        }
+    }
+
+    /** Like {@link #report}, at one address after another until one accepts. */
+    void reportAnywhere(String path, Map<String, String> headers, byte[] body) {
+        for (int left = options.addresses.size(); left > 0 && !report(path, headers, body); left--) {
+            nextAddress();
+        }
+    }
+
+    /** Makes one request for a path below the device's URL, and returns only a response of the gateway. */
+    Response request(String method, String path, Map<String, String> headers, byte[] body) throws IOException, DeviceException {
+        probe();
         int drainSeconds = body == null ? 0 : Math.min(body.length, BUFFERED_BYTES_MAX) / DRAINED_BYTES_PER_SECOND;
-        return exchange(method, devicePath(path), headers, body, drainSeconds);
+        Response response = exchange(method, devicePath(path), headers, body, drainSeconds);
+        if (response.status == 401 && body != null && !isGateways(response)) {
+            response = confirmUnauthorized(response);
+        }
+        return requireGateways(response);
     }
 
     /** Like {@link #request}, for a response that may take {@code waitSeconds} longer, and may have a stream to close. */
-    Response get(String path, Map<String, String> headers, int waitSeconds) throws IOException {
-        return exchange("GET", devicePath(path), headers, null, waitSeconds);
+    Response get(String path, Map<String, String> headers, int waitSeconds) throws IOException, DeviceException {
+        probe();
+        Map<String, String> all = new HashMap<>(headers);
+        // Long properties exceed the header buffers of proxies.
+        all.put("Prefer", "mq-separate-properties");
+        return requireGateways(exchange("GET", devicePath(path), all, null, waitSeconds));
     }
 
     /** Checks that the current address has an active node, with a request that changes nothing. */
     void probe() throws IOException, DeviceException {
-        if (!isAddressProven) {
-            Response response = exchange("HEAD", "/v1/openapi.json", NO_HEADERS, null, 0);
-            if (response.status >= 500) {
-                throw unexpected(response);
-            }
-            isAddressProven = true;
+        if (isAddressProven) {
+            return;
         }
+        Response response = exchange("HEAD", "/v1/openapi.json", NO_HEADERS, null, 0);
+        if (response.status == 200 && response.isJson()) {
+            isGatewayMarked = response.isMarked();
+            isAddressProven = true;
+        } else if (response.isMarked() || (response.status == 503 && response.isJson())) {
+            throw unexpected(response);
+        } else {
+            throw new IOException("the response is not the gateway's: " + response);
+        }
+    }
+
+    boolean isGatewayOlder() {
+        return !isGatewayMarked;
     }
 
     /** Returns the exception that makes {@link #retry} repeat a step, or throws if the response needs an operator. */
     IOException unexpected(Response response) throws DeviceException {
+        if (!Objects.equals(sentToken, options.token)) {
+            return new IOException(response + ", before the token was changed");
+        }
         if (response.status == 401 || response.status == 403) {
             throw new AccessDeniedException(response);
         }
@@ -111,7 +159,32 @@ final class Link {
     }
 
     String trouble() {
-        return trouble;
+        String local = localTrouble;
+        return local != null ? local : trouble;
+    }
+
+    /** Backs off after a number of failures of the device's own storage. */
+    void awaitStorage(Throwable cause, long count) {
+        String description = "waiting for the device's storage: " + cause;
+        LOG.log(count == 1 ? Level.WARNING : Level.FINE, "{0}", description);
+        pause(description, backoffMillis(count));
+    }
+
+    /** Waits for a local cause, which {@link #trouble} describes until {@link #clearLocalTrouble}. Throws {@link Stopped} if ended. */
+    void pause(String description, long millis) {
+        localTrouble = description;
+        try {
+            if (!closed.await(millis, TimeUnit.MILLISECONDS)) {
+                return;
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        }
+        throw new Stopped();
+    }
+
+    void clearLocalTrouble() {
+        localTrouble = null;
     }
 
     boolean isClosed() {
@@ -130,16 +203,19 @@ final class Link {
 
     /** Returns the delay after a number of failed passes through the address list. */
     long delayMillis(long rounds) {
+        return retryAfterMillis + backoffMillis(rounds);
+    }
+
+    private long backoffMillis(long rounds) {
         long ceiling = Math.min(options.backoffFirstMillis << Math.min(rounds - 1, 30), options.backoffMaxMillis);
-        return retryAfterMillis + ceiling - (long) (random.nextDouble() * ceiling / 2);
+        return ceiling - (long) (random.nextDouble() * ceiling / 2);
     }
 
     private void backOff(IOException cause) throws InterruptedException {
         int count = options.addresses.size();
         trouble = options.addresses.get(address) + ": " + cause;
         LOG.log(failures == 0 ? Level.INFO : Level.FINE, "retrying after {0}", trouble);
-        address = (address + 1) % count;
-        isAddressProven = false;
+        nextAddress();
         failures++;
         // A standby's Retry-After must not delay the attempt at the active node.
         if (failures % count == 0) {
@@ -149,6 +225,42 @@ final class Link {
                 // Some address did not answer 421, and may be the new gateway.
                 misdirections = 0;
             }
+        }
+    }
+
+    private void nextAddress() {
+        address = (address + 1) % options.addresses.size();
+        isAddressProven = false;
+    }
+
+    private boolean isGateways(Response response) {
+        return response.isMarked() || (!isGatewayMarked && response.resemblesOlderGateway());
+    }
+
+    private Response requireGateways(Response response) throws IOException {
+        if (!isGateways(response)) {
+            isAddressProven = false;
+            if (response.stream != null) {
+                response.stream.close();
+            }
+            throw new ForeignResponseException(response);
+        }
+        if (!response.isComplete) {
+            throw new IOException("the response with status " + response.status + " is incomplete");
+        }
+        return response;
+    }
+
+    /** Asks again without streaming, because HttpURLConnection hides who sent a 401. The route authenticates first, and changes nothing. */
+    private Response confirmUnauthorized(Response hidden) {
+        try {
+            Response second = exchange("GET", devicePath("/messages/0/body"), NO_HEADERS, null, 0);
+            if (second.stream != null) {
+                second.stream.close();
+            }
+            return second.status == 401 ? second : hidden;
+        } catch (IOException e) {
+            return hidden;
         }
     }
 
@@ -177,7 +289,7 @@ final class Link {
     private HttpURLConnection configure(String path, Map<String, String> headers, int waitSeconds) throws IOException {
         // A system proxy or the target of a redirect would get the token without being listed.
         URI uri = URI.create(options.addresses.get(address) + path);
-        HttpURLConnection connection = (HttpURLConnection) uri.toURL().openConnection(Proxy.NO_PROXY);
+        HttpURLConnection connection = (HttpURLConnection) uri.toURL().openConnection(options.proxy);
         connection.setInstanceFollowRedirects(false);
         connection.setUseCaches(false);
         connection.setConnectTimeout(options.timeoutMillis);
@@ -185,8 +297,9 @@ final class Link {
         if (options.tls != null) {
             ((HttpsURLConnection) connection).setSSLSocketFactory(options.tls);
         }
-        if (options.token != null) {
-            connection.setRequestProperty("Authorization", "Bearer " + options.token);
+        sentToken = options.token;
+        if (sentToken != null) {
+            connection.setRequestProperty("Authorization", "Bearer " + sentToken);
         }
         connection.setRequestProperty("Accept", "*/*");
         connection.setRequestProperty("Accept-Encoding", "identity");
@@ -217,12 +330,20 @@ final class Link {
                 if (!expectsContinue) {
                     throw e;
                 }
-                Response refusal = new Response(connection.getResponseCode());
-                connection.disconnect();
-                return refusal;
+                return earlyRefusal(connection);
             }
         }
         return new Response(connection, waiter, options.timeoutMillis);
+    }
+
+    /** Returns the response that came instead of "100 Continue". */
+    private static Response earlyRefusal(HttpURLConnection connection) throws IOException {
+        int status = connection.getResponseCode();
+        // Reading the headers would otherwise send the request again.
+        connection.setDoInput(false);
+        Response refusal = new Response(status, connection.getHeaderFields());
+        connection.disconnect();
+        return refusal;
     }
 
     /** Leaves the stream open after a failure, because closing it would wait for a stalled write. */

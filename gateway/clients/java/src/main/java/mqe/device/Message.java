@@ -5,6 +5,7 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.util.Collections;
 import java.util.Map;
+import java.util.UUID;
 
 /** A received message. */
 public final class Message {
@@ -19,6 +20,24 @@ public final class Message {
         this.body = body;
         this.file = file;
         properties = Collections.unmodifiableMap(Syntax.decodePairs(response.header("Mq-Properties")));
+    }
+
+    /**
+     * Creates a message for a test of a handler, which the test can call within {@link Device#transaction}.
+     *
+     * @param body the data, which is copied
+     * @param properties the properties
+     * @param headers other fields by their HTTP names, such as {@code Mq-Queue} or {@code Mq-Reply-To}; {@code Mq-Uid} is random by default
+     * @return a message without a {@link #file}
+     */
+    public static Message of(byte[] body, Map<String, String> properties, Map<String, String> headers) {
+        Response response = new Response(200);
+        response.setHeader("Mq-Uid", UUID.randomUUID().toString());
+        response.setHeader("Mq-Properties", Syntax.encodePairs(properties));
+        for (Map.Entry<String, String> header : headers.entrySet()) {
+            response.setHeader(header.getKey(), header.getValue());
+        }
+        return new Message(response, body.clone(), null);
     }
 
     /**
@@ -169,6 +188,21 @@ public final class Message {
      */
     public String header(String name) {
         return response.header(name);
+    }
+
+    /** Returns this message with the properties that were fetched separately. */
+    Message withProperties(String encoded) {
+        response.setHeader("Mq-Properties", encoded);
+        return new Message(response, body, file);
+    }
+
+    boolean lacksProperties() {
+        return header("Mq-Properties-Length") != null && header("Mq-Properties") == null;
+    }
+
+    /** Returns the body that came with the response, which is empty for a download. */
+    byte[] responseBody() {
+        return response.body;
     }
 
     boolean isExpired() {

@@ -52,6 +52,16 @@ final class Outbox {
         });
     }
 
+    /** Moves a refused entry to the end. The new id makes a checkpoint due, and the put gets a new number. */
+    void resend(OutboxEntry entry) throws StorageException {
+        database.write(() -> {
+            storage.execute("INSERT INTO mqe_outbox (is_result, target, headers, body)"
+                    + " SELECT is_result, target, headers, body FROM mqe_outbox WHERE id = ? AND refusal IS NOT NULL", entry.id());
+            storage.execute("DELETE FROM mqe_outbox WHERE id = ? AND refusal IS NOT NULL", entry.id());
+            return null;
+        });
+    }
+
     /** Gives a put its number just before the first attempt, so that a put without one is known never to have been sent. */
     long assignSequence(OutboxEntry entry) throws StorageException {
         return database.write(() -> {

@@ -3,11 +3,10 @@ package mqe.device;
 import java.io.IOException;
 import java.util.Collections;
 import java.util.Map;
+import java.util.concurrent.TimeUnit;
 
 /** Polls for messages, handles each in a transaction, and then settles it. */
 final class Receiver {
-    /** The last uid is not enough: after "devices reset", other messages can overtake an unconfirmed one. */
-    private static final long UIDS_KEPT = 1_000;
     private static final String REJECT_CORRUPT = "/reject?reason=2195";
 
     private final Database database;
@@ -40,20 +39,9 @@ final class Receiver {
                 throw new InterruptedException();
             }
             Inbox.Delivery delivery = link.retry(this::poll);
-            if (delivery == null) {
-                continue;
+            if (delivery != null) {
+                process(delivery, handler);
             }
-            Message message = delivery.message;
-            String refusal = delivery.isCorrupt
-                    ? REJECT_CORRUPT
-                    : database.<String, E>write(() -> handle(message, handler), result -> result == null);
-            // A message that the handler has released keeps its file for the next delivery.
-            if (refusal == null || !refusal.startsWith("/release") || message.isExpired()) {
-                inbox.discard(delivery.digest);
-            }
-            sender.wake();
-            // Retry the settlement instead of polling again, which would count towards the delivery limit.
-            link.retry(() -> settle(message.uid(), message.header("ETag"), refusal));
         }
     }
 
@@ -62,25 +50,84 @@ final class Receiver {
         return inbox.next();
     }
 
-    /** Returns the {@link Transaction#refusal}, or null to commit and confirm. */
-    private <E extends Exception> String handle(Message message, Handler<E> handler) throws E, StorageException {
-        Storage storage = database.storage;
-        if (database.isHandled(message.uid())) {
-            return null;
-        }
-        if (message.isExpired()) {
+    private <E extends Exception> void process(Inbox.Delivery delivery, Handler<E> handler)
+            throws E, DeviceException, InterruptedException {
+        Message message = delivery.message;
+        String refusal;
+        if (delivery.isCorrupt) {
+            refusal = REJECT_CORRUPT;
+        } else if (database.isHandled(message.uid())) {
+            refusal = null;
+        } else if (message.isExpired()) {
             // The gateway repeats an expired message only in case it was handled. A release lets it expire.
-            return "/release";
+            refusal = "/release";
+        } else {
+            Message whole = message.lacksProperties() ? link.retry(() -> inbox.fetchProperties(delivery)) : message;
+            Transaction ended = whole == null ? null : handle(delivery, whole, handler);
+            link.clearLocalTrouble();
+            if (ended == null) {
+                return;
+            }
+            refusal = ended.refusal();
         }
-        storage.execute("INSERT INTO mqe_handled (uid) VALUES (?)", message.uid());
-        storage.execute("DELETE FROM mqe_handled WHERE id <= (SELECT MAX(id) FROM mqe_handled) - ?", UIDS_KEPT);
-        Transaction transaction = new Transaction(outbox, true);
-        try {
-            handler.handle(message, transaction);
-        } finally {
-            transaction.close();
+
+        // A message that the handler has released keeps its file for the next delivery.
+        if (refusal == null || !refusal.startsWith("/release") || message.isExpired()) {
+            inbox.discard(delivery.digest);
         }
-        return transaction.refusal();
+        sender.wake();
+        // Retry the settlement instead of polling again, which would count towards the delivery limit.
+        link.retry(() -> settle(message.uid(), message.header("ETag"), refusal));
+    }
+
+    /**
+     * Holds a message until the handler has committed, rejected or released it, because each fetch counts towards the delivery limit.
+     * Returns the last transaction, or null if the body must be downloaded again.
+     */
+    private <E extends Exception> Transaction handle(Inbox.Delivery delivery, Message message, Handler<E> handler)
+            throws E, StorageException {
+        long failures = 0;
+        while (true) {
+            try {
+                if (!inbox.provideFile(delivery)) {
+                    return null;
+                }
+            } catch (StorageException e) {
+                link.awaitStorage(e, ++failures);
+                continue;
+            }
+
+            GuardedTransaction guarded = new GuardedTransaction(database);
+            Transaction transaction = new Transaction(outbox, guarded, true);
+            try {
+                guarded.<E>run(passed -> handler.handle(message, passed), transaction, message.uid());
+            } catch (Throwable failure) {
+                if (!StorageFailures.isTemporary(failure)) {
+                    reportFailure(message, failure);
+                    throw failure;
+                }
+                link.awaitStorage(failure, ++failures);
+                // The failure may have come after the commit.
+                if (database.isHandled(message.uid())) {
+                    return transaction;
+                }
+                continue;
+            }
+
+            int seconds = transaction.retrySeconds();
+            if (seconds == 0) {
+                return transaction;
+            }
+            failures = 0;
+            link.pause("the handler retries " + message.uid() + " after " + seconds + " s", TimeUnit.SECONDS.toMillis(seconds));
+        }
+    }
+
+    /** Makes a failure count towards the delivery limit, unless any other message would have failed too. */
+    private void reportFailure(Message message, Throwable failure) {
+        if (!(failure instanceof TransactionMisuse) && !StorageFailures.concernsDatabase(failure)) {
+            link.report("/messages/" + Syntax.encode(message.uid()) + "/failed", Link.NO_HEADERS, Link.NO_BODY);
+        }
     }
 
     private Void settle(String uid, String delivery, String refusal) throws IOException, DeviceException {

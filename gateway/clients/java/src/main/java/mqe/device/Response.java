@@ -5,6 +5,7 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.net.HttpURLConnection;
 import java.nio.charset.StandardCharsets;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
@@ -16,39 +17,73 @@ final class Response {
     static final int BODY_BYTES_MAX = 300 * 1024 * 1024;
     private static final int ERROR_BYTES_MAX = 500;
     private static final Pattern REASON = Pattern.compile("[{,]\\s*\"reason\"\\s*:\\s*\\d");
+    private static final Pattern ERROR = Pattern.compile("(?s)\\s*\\{(.*,)?\\s*\"error\"\\s*:\\s*\".*\\}\\s*");
+    private static final Pattern JSON = Pattern.compile("(?i)\\s*application/json\\s*(;.*)?");
 
     final int status;
     final byte[] body;
     final BodyStream stream;
+    /** False if the response was cut off, which HttpURLConnection does not report. */
+    final boolean isComplete;
+    /** Whether HttpURLConnection has discarded the body. */
+    private final boolean isBodyHidden;
     private final Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
 
     /** Creates a response of which only the status is available. */
     Response(int status) {
+        this(status, Collections.<String, List<String>>emptyMap());
+    }
+
+    /** Creates a response whose body is not available. */
+    Response(int status, Map<String, List<String>> fields) {
         this.status = status;
         body = new byte[0];
         stream = null;
+        isComplete = true;
+        isBodyHidden = true;
+        setHeaders(fields);
     }
 
-    /** Reads a response. HttpURLConnection does not report one that was cut off, so this checks its length. */
+    /** Reads a response. */
     Response(HttpURLConnection connection, Waiter waiter, int timeoutMillis) throws IOException {
         status = connection.getResponseCode();
-        for (Map.Entry<String, List<String>> field : connection.getHeaderFields().entrySet()) {
-            if (field.getKey() != null) {
-                headers.put(field.getKey(), field.getValue().get(0));
-            }
-        }
+        isBodyHidden = false;
+        setHeaders(connection.getHeaderFields());
         if ((status == 200 || status == 206) && header("Mq-Sha256") != null && connection.getRequestMethod().equals("GET")) {
             body = new byte[0];
             stream = new BodyStream(connection, number("Content-Length"), waiter, timeoutMillis);
+            isComplete = true;
             return;
         }
         stream = null;
         body = readAll(status < 400 ? connection.getInputStream() : connection.getErrorStream());
         boolean hasNoBody = status == 204 || status == 401 || connection.getRequestMethod().equals("HEAD");
         boolean isChunked = "chunked".equalsIgnoreCase(header("Transfer-Encoding"));
-        if (!hasNoBody && !isChunked && number("Content-Length") != body.length) {
-            throw new IOException("the response with status " + status + " is incomplete");
+        isComplete = hasNoBody || isChunked || number("Content-Length") == body.length;
+    }
+
+    /** Returns whether the response has the header that the gateway adds to all of its own. Older gateways lack it. */
+    boolean isMarked() {
+        return header("Mq-Gateway") != null;
+    }
+
+    /** Returns whether the response has the form of those from a gateway that does not mark them. */
+    boolean resemblesOlderGateway() {
+        if (status >= 400) {
+            return isJson() && (isBodyHidden || ERROR.matcher(new String(body, StandardCharsets.UTF_8)).matches());
         }
+        if (status == 200 || status == 206) {
+            return header("Mq-Uid") != null;
+        }
+        return (status == 201 || status == 204) && (header("Content-Type") == null || isJson());
+    }
+
+    boolean isJson() {
+        return JSON.matcher(String.valueOf(header("Content-Type"))).matches();
+    }
+
+    void setHeader(String name, String value) {
+        headers.put(name, value);
     }
 
     String header(String name) {
@@ -69,6 +104,14 @@ final class Response {
     @Override
     public String toString() {
         return ("HTTP " + status + " " + errorText()).trim();
+    }
+
+    private void setHeaders(Map<String, List<String>> fields) {
+        for (Map.Entry<String, List<String>> field : fields.entrySet()) {
+            if (field.getKey() != null) {
+                headers.put(field.getKey(), field.getValue().get(0));
+            }
+        }
     }
 
     private String errorText() {

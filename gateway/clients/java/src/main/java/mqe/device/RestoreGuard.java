@@ -74,6 +74,7 @@ final class RestoreGuard {
         }
         coveredUid = uid;
         coveredEntry = entry;
+        withdrawStop(link);
         return number;
     }
 
@@ -90,6 +91,7 @@ final class RestoreGuard {
             }
             storage.execute("UPDATE mqe_state SET incarnation = 0, last_reserved = 0, restore_evidence = NULL");
             storage.execute("DELETE FROM mqe_reservations");
+            storage.execute("INSERT OR IGNORE INTO mqe_accepted_restores VALUES (1)");
             if (!resend) {
                 storage.execute("UPDATE mqe_outbox SET refusal = ? WHERE refusal IS NULL",
                         "set aside after a restore; it may have been sent before");
@@ -109,12 +111,40 @@ final class RestoreGuard {
         }
     }
 
+    /** Reports an accepted restore to the gateway. After a failure, the next checkpoint tries again. */
+    private void withdrawStop(Link link) throws DeviceException {
+        if (database.lastId("mqe_accepted_restores") == 0) {
+            return;
+        }
+        boolean isDone;
+        try {
+            int status = link.request("DELETE", "/stopped", Link.NO_HEADERS, null).status;
+            isDone = status == 204 || status == 404 || status == 405;
+        } catch (ForeignResponseException e) {
+            // An older gateway has nothing to withdraw, whoever has responded.
+            isDone = link.isGatewayOlder() && (e.status == 404 || e.status == 405);
+        } catch (IOException e) {
+            isDone = false;
+        }
+        if (isDone) {
+            database.write(() -> {
+                storage.execute("DELETE FROM mqe_accepted_restores");
+                return null;
+            });
+        }
+    }
+
     private long reserve(Link link, long request) throws IOException, DeviceException {
         Response response;
         try {
             response = link.request("POST", "/incarnations", Link.NO_HEADERS, Link.NO_BODY);
         } catch (ConnectException e) {
             database.write(() -> forget(request));
+            throw e;
+        } catch (ForeignResponseException e) {
+            if (e.wasIntercepted) {
+                database.write(() -> forget(request));
+            }
             throw e;
         }
         long number = response.number("Mq-Incarnation");

@@ -26,13 +26,13 @@ final class Sender {
         this.link = link;
     }
 
-    /** Sends until the link is closed, or until the outbox is empty if {@code untilEmpty} is set. */
-    void run(boolean untilEmpty) throws DeviceException, InterruptedException {
+    /** Sends until the link is closed, or until the outbox is empty if {@code untilEmpty} is set. Returns whether it is empty. */
+    boolean run(boolean untilEmpty) throws DeviceException, InterruptedException {
         while (true) {
             wakeUps.drainPermits();
             Boolean found = link.retry(this::sendFirst);
             if (found == null || (!found && untilEmpty)) {
-                return;
+                return found != null;
             }
             if (!found) {
                 wakeUps.acquire();
@@ -68,7 +68,7 @@ final class Sender {
         return true;
     }
 
-    private Response postResult(OutboxEntry entry) throws IOException {
+    private Response postResult(OutboxEntry entry) throws IOException, DeviceException {
         return link.request("POST", "/results/" + Syntax.encode(entry.target), entry.headers, entry.body());
     }
 

@@ -7,6 +7,7 @@ import java.util.List;
  *
  * <p>A device calls these methods from several threads, but runs one transaction at a time, and each on a single thread.
  * Arguments and columns are {@code String}, {@code Long} (or another {@code Number}), {@code byte[]} or null.
+ * A failure must have the database's own exception as its cause, by which the device recognises a full or busy database.
  */
 public interface Storage {
     /**

@@ -12,12 +12,15 @@ public final class Transaction {
     private static final int FAILURE_CHARACTERS_MAX = 200;
 
     private final Outbox outbox;
+    private final GuardedTransaction guarded;
     private final boolean hasMessage;
     private volatile Thread owner = Thread.currentThread();
     private String refusal;
+    private int retrySeconds;
 
-    Transaction(Outbox outbox, boolean hasMessage) {
+    Transaction(Outbox outbox, GuardedTransaction guarded, boolean hasMessage) {
         this.outbox = outbox;
+        this.guarded = guarded;
         this.hasMessage = hasMessage;
     }
 
@@ -29,7 +32,7 @@ public final class Transaction {
      * @throws StorageException if the database fails
      */
     public void send(String queue, OutgoingMessage message) throws StorageException {
-        requireOpen();
+        requireWritable();
         outbox.addPut(Syntax.queue(queue), message.headers, message.body);
     }
 
@@ -41,7 +44,7 @@ public final class Transaction {
      * @throws StorageException if the database fails
      */
     public void reply(Message request, OutgoingMessage reply) throws StorageException {
-        requireOpen();
+        requireWritable();
         if (request.replyTo() == null) {
             throw new IllegalArgumentException("the message has no reply-to queue; check Message.replyTo() first");
         }
@@ -93,6 +96,27 @@ public final class Transaction {
         refuse(delaySeconds == 0 ? "/release" : "/release?delay=" + delaySeconds);
     }
 
+    /**
+     * Rolls back when the handler returns, and calls it again with the same message. Later messages wait, and the outbox is still sent.
+     * The device holds the message meanwhile, so this does not count towards the gateway's delivery limit.
+     *
+     * @param seconds the time until the next call, at least 1
+     */
+    public void retryAfter(int seconds) {
+        Syntax.range("the delay", seconds, 1, Integer.MAX_VALUE);
+        refuse(null);
+        retrySeconds = seconds;
+    }
+
+    /** Returns the delay that {@link #retryAfter} requested, or 0. */
+    int retrySeconds() {
+        return retrySeconds;
+    }
+
+    boolean isDeclined() {
+        return refusal != null || retrySeconds > 0;
+    }
+
     /** Returns the end of the URL that rejects or releases the message, or null to confirm it. */
     String refusal() {
         return refusal;
@@ -103,7 +127,7 @@ public final class Transaction {
     }
 
     private void report(Message message, String result) throws StorageException {
-        requireOpen();
+        requireWritable();
         if (!message.wantsResult()) {
             throw new IllegalArgumentException("the message asks for no result; check Message.wantsResult() first");
         }
@@ -113,9 +137,15 @@ public final class Transaction {
     private void refuse(String action) {
         requireOpen();
         if (!hasMessage) {
-            throw new IllegalStateException("only a handler's transaction has a message to reject or release");
+            throw new IllegalStateException("only a handler's transaction has a message to reject, release or retry");
         }
         refusal = action;
+        retrySeconds = 0;
+    }
+
+    private void requireWritable() throws StorageException {
+        requireOpen();
+        guarded.requireOpen();
     }
 
     private void requireOpen() {

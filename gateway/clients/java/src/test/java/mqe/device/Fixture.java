@@ -25,11 +25,12 @@ abstract class Fixture {
     MockGateway gateway;
     JdbcStorage storage;
     Device device;
-    private Connection connection;
+    Connection connection;
 
     @BeforeEach
     void setUp() throws Exception {
         gateway = new MockGateway();
+        gateway.isOlder = isGatewayOlder();
         openDatabase("till.db");
     }
 
@@ -57,6 +58,10 @@ abstract class Fixture {
 
     static DeviceOptions options(String addresses) {
         return new DeviceOptions(addresses, "DEV:1").token("secret").backoffMillis(1, 10);
+    }
+
+    boolean isGatewayOlder() {
+        return false;
     }
 
     void openDatabase(String name) throws Exception {
@@ -94,7 +99,7 @@ abstract class Fixture {
     }
 
     /** Runs the device until a condition holds, and then replaces it as a restart would. */
-    void runUntil(Handler<RuntimeException> handler, Callable<Boolean> condition) throws Exception {
+    void runUntil(Handler<?> handler, Callable<Boolean> condition) throws Exception {
         Device running = device;
         FutureTask<Void> task = new FutureTask<>(() -> {
             running.run(handler);
@@ -110,6 +115,10 @@ abstract class Fixture {
         }
         task.get();
         reopen(options(gateway.url()));
+    }
+
+    boolean hasTrouble(String part) {
+        return String.valueOf(device.trouble()).contains(part);
     }
 
     Callable<Boolean> seen(String part, int count) {

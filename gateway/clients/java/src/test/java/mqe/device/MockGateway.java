@@ -28,6 +28,8 @@ final class MockGateway implements AutoCloseable {
     /** Closes the connection without a response. */
     static final String LOST = "";
 
+    private static final String JSON = "Content-Type: application/json";
+
     final AtomicLong counter = new AtomicLong();
     final ServerSocket server;
     /** The response to every request, if set. */
@@ -39,6 +41,8 @@ final class MockGateway implements AutoCloseable {
     final Queue<Integer> cuts = new ConcurrentLinkedQueue<>();
     final AtomicLong served = new AtomicLong();
     volatile int putBytesMax = 1 << 19;
+    /** Omits the header Mq-Gateway, and the routes that came with it. */
+    volatile boolean isOlder;
     private final List<Request> requests = new CopyOnWriteArrayList<>();
     private final Map<String, Queue<String>> scripts = new ConcurrentHashMap<>();
 
@@ -59,10 +63,20 @@ final class MockGateway implements AutoCloseable {
 
     static String response(int status, String body, String... headers) {
         StringBuilder text = new StringBuilder("HTTP/1.1 " + status + " X\r\n");
+        if (status >= 400) {
+            text.append(JSON).append("\r\n");
+            body = body.isEmpty() ? "{\"error\":\"no\"}" : body;
+        }
         for (String header : headers) {
             text.append(header).append("\r\n");
         }
         return text + "Content-Length: " + body.getBytes(StandardCharsets.UTF_8).length + "\r\n\r\n" + body;
+    }
+
+    /** Returns a proxy's own page. The request does not reach the gateway. */
+    static String page(int status) {
+        String body = status == 204 ? "" : "<html>Not now</html>";
+        return "HTTP/1.1 " + status + " Page\r\nContent-Type: text/html\r\nContent-Length: " + body.length() + "\r\n\r\n" + body;
     }
 
     static String digest(String body) {
@@ -136,6 +150,12 @@ final class MockGateway implements AutoCloseable {
                     in.readByte();
                     return;
                 }
+                if (!isOlder && !isPage(response)) {
+                    response = response.replaceFirst("\r\n", "\r\nMq-Gateway: 1\r\n");
+                }
+                if (request.line.startsWith("HEAD")) {
+                    response = response.replaceFirst("(?s)\r\n\r\n.*", "\r\n\r\n");
+                }
                 socket.getOutputStream().write(response.getBytes(StandardCharsets.UTF_8));
                 if (!response.contains("\r\n\r\n") || response.contains("X-Truncated")) {
                     return;
@@ -146,6 +166,10 @@ final class MockGateway implements AutoCloseable {
         }
     }
 
+    private static boolean isPage(String response) {
+        return response.startsWith(" Page", "HTTP/1.1 200".length());
+    }
+
     private String respond(Request request) {
         String line = request.line;
         if (always != null) {
@@ -154,11 +178,21 @@ final class MockGateway implements AutoCloseable {
         long number = line.contains("/incarnations") ? counter.incrementAndGet() : 0;
         for (Map.Entry<String, Queue<String>> script : scripts.entrySet()) {
             if (line.contains(script.getKey()) && !script.getValue().isEmpty()) {
-                return script.getValue().poll();
+                String response = script.getValue().poll();
+                if (number != 0 && isPage(response)) {
+                    counter.decrementAndGet();
+                }
+                return response;
             }
         }
         if (number != 0) {
             return response(201, "", "Mq-Incarnation: " + number);
+        }
+        if (line.startsWith("HEAD")) {
+            return response(200, "{}", JSON);
+        }
+        if (line.endsWith("/failed") || line.endsWith("/stopped")) {
+            return response(isOlder ? 404 : 204, "");
         }
         if (line.contains("overtake=")) {
             return response(204, "");

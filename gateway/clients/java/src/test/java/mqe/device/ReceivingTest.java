@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.util.Collections;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 
@@ -30,6 +31,28 @@ class ReceivingTest extends Fixture {
         assertEquals("Bearer secret", reply.headers.get("Authorization"));
         assertItems(gateway.requests("/results/0c").stream().map(result -> result.body).collect(Collectors.toList()),
                 "failed: a & é", "applied");
+    }
+
+    @Test
+    void longPropertiesAreFetchedSeparately() throws Exception {
+        String length = "Mq-Properties-Length: 6";
+        gateway.script("/next", message("u1", "moved", length), message("u2", "cancelled", length), message("u3", "a", length),
+                message("u4", "b", length, "Mq-Sha256: " + MockGateway.digest("b")));
+        gateway.script("/properties", response(404, ""), response(410, ""), MockGateway.page(200), message("u9", "shop=9"),
+                message("u3", "shop=3"), message("u4", "shop=4"));
+        runUntil((message, transaction) -> {
+            storage.execute("INSERT INTO ledger VALUES (?)", message.text() + message.properties().get("shop"));
+        }, seen("DELETE", 2));
+        assertItems(ledger(), "a3", "b4");
+        assertEquals("mq-separate-properties", gateway.requests("/next").get(0).headers.get("Prefer"));
+    }
+
+    @Test
+    void handlerCanBeTestedWithoutAGateway() throws Exception {
+        Message message = Message.of(new byte[] {'a'}, Collections.singletonMap("shop", "é"), Collections.singletonMap("Mq-Reply-To", "Q"));
+        device.transaction(transaction -> record(message, transaction));
+        assertEquals("é", message.properties().get("shop"));
+        assertItems(bodies(device.pending(9)), "done a");
     }
 
     @Test
@@ -59,6 +82,7 @@ class ReceivingTest extends Fixture {
         assertItems(ledger());
         assertItems(device.pending(9));
         assertItems(gateway.requests("DELETE"));
+        assertEquals(1, gateway.requests("POST /v1/devices/DEV%3A1/messages/u1/failed").size());
         gateway.script("/next", message("u1", "a"));
         runUntil(this::record, seen("DELETE", 1));
         assertItems(ledger(), "a");
@@ -118,6 +142,7 @@ class ReceivingTest extends Fixture {
 
     @Test
     void senderFailureEndsThePoll() throws Exception {
+        gateway.script("/body", response(401, ""));
         gateway.script("/queues/", response(401, "{\"error\":\"expired\"}"));
         send("sale");
         assertTrue(assertThrows(AccessDeniedException.class, () -> device.run(this::record)).getMessage().contains("401"));

@@ -51,6 +51,7 @@ class RestoreTest extends Fixture {
 
     @Test
     void repeatAfterARestartIsNotARestore() throws Exception {
+        gateway.script("/body", response(401, ""));
         gateway.script("/queues/", response(401, ""), response(201, "", "Mq-Repeat: verified"));
         send("a");
         assertThrows(AccessDeniedException.class, device::flush);
@@ -79,6 +80,25 @@ class RestoreTest extends Fixture {
         gateway.script("HEAD", response(503, ""), response(503, ""), response(503, ""));
         gateway.counter.incrementAndGet();
         assertThrows(RestoredDatabaseException.class, device::flush);
+    }
+
+    @Test
+    void stopIsReportedAtEachStartAndWithdrawnAfterAcceptance() throws Exception {
+        device.flush();
+        gateway.counter.incrementAndGet();
+        gateway.script("POST /v1/devices/DEV%3A1/stopped", response(503, ""));
+        assertThrows(RestoredDatabaseException.class, device::flush);
+        assertThrows(RestoredDatabaseException.class, () -> device.run(this::record));
+        assertEquals(2, gateway.requests("/stopped").size());
+        assertEquals("the gateway issued incarnation 3 instead of at most 2", gateway.requests("/stopped").get(1).body);
+
+        device.acceptRestore(true);
+        openDatabase("till.db");
+        gateway.script("DELETE", response(503, ""));
+        for (int i = 0; i < 3; i++) {
+            device.flush();
+        }
+        assertEquals(2, gateway.requests("DELETE /v1/devices/DEV%3A1/stopped").size());
     }
 
     @Test

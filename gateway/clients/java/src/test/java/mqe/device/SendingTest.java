@@ -3,11 +3,13 @@ package mqe.device;
 import static mqe.device.MockGateway.LOST;
 import static mqe.device.MockGateway.response;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.lang.reflect.Proxy;
 import java.util.Collections;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -31,6 +33,37 @@ class SendingTest extends Fixture {
         assertTrue(device.refused(9).get(1).refusal().contains("2035"));
         device.removeRefused(device.refused(9).get(1));
         assertItems(bodies(device.refused(9)), "a", "c");
+    }
+
+    @Test
+    void resentPutGoesLastWithANewNumber() throws Exception {
+        gateway.script("/queues/", response(400, ""));
+        send("a");
+        device.flush();
+        send("b");
+        OutboxEntry refused = device.refused(1).get(0);
+        device.resend(refused);
+        device.resend(refused);
+        device.flush();
+        assertItems(gateway.puts(), "2/1 a", "2/2 b", "2/3 a");
+        assertItems(device.refused(9));
+    }
+
+    @Test
+    void flushGivesUpAfterItsTimeout() throws Exception {
+        gateway.always = response(503, "", "Retry-After: 3000");
+        send("a");
+        assertFalse(device.flush(50, TimeUnit.MILLISECONDS));
+        gateway.always = null;
+        assertTrue(device.flush(Long.MAX_VALUE, TimeUnit.DAYS));
+        assertItems(gateway.puts(), "2/1 a");
+    }
+
+    @Test
+    void tokenChangesWhileTheDeviceRuns() throws Exception {
+        gateway.script("/next", message("u1", "a"));
+        runUntil((message, transaction) -> device.setToken("new"), seen("DELETE", 1));
+        assertEquals("Bearer new", gateway.requests("DELETE").get(0).headers.get("Authorization"));
     }
 
     @Test
@@ -58,6 +91,7 @@ class SendingTest extends Fixture {
     @Test
     void refusedDeviceKeepsItsOutbox() throws Exception {
         send("a");
+        gateway.script("/body", response(401, "", "WWW-Authenticate: Bearer"));
         for (String refusal : new String[] {response(401, "", "WWW-Authenticate: Bearer"), response(403, "{\"error\":\"origin\"}")}) {
             gateway.script("/queues/", refusal);
             assertThrows(AccessDeniedException.class, device::flush);
@@ -109,6 +143,8 @@ class SendingTest extends Fixture {
             () -> options("http://user:password@127.0.0.1"),
             () -> options("https://127.0.0.1,http://127.0.0.1"),
             () -> options("http://127.0.0.1").tls(Tls.socketFactory(null, null, null)),
+            () -> options("http://127.0.0.1").proxy("127.0.0.1:3128"),
+            () -> options("http://127.0.0.1").proxy("http://user:password@127.0.0.1:3128"),
             () -> options("http://127.0.0.1").token("a\nb"),
         };
         for (int i = 0; i < calls.length; i++) {

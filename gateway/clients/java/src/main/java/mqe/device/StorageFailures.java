@@ -1,0 +1,70 @@
+package mqe.device;
+
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
+
+/** Recognises SQLite's failures in a chain of causes, from JDBC or from Android. */
+final class StorageFailures {
+    /** A chain can be circular. */
+    private static final int CAUSES_MAX = 32;
+
+    /** The failures that concern the database rather than a statement. A full disk also appears as an I/O or open error. */
+    private enum Kind {
+        BUSY(5, "SQLiteDatabaseLockedException", true),
+        LOCKED(6, "SQLiteTableLockedException", true),
+        READONLY(8, "SQLiteReadOnlyDatabaseException", false),
+        IOERR(10, "SQLiteDiskIOException", true),
+        CORRUPT(11, "SQLiteDatabaseCorruptException", false),
+        FULL(13, "SQLiteFullException", true),
+        CANTOPEN(14, "SQLiteCantOpenDatabaseException", true);
+
+        final int code;
+        final String androidClass;
+        final boolean isTemporary;
+
+        Kind(int code, String androidClass, boolean isTemporary) {
+            this.code = code;
+            this.androidClass = androidClass;
+            this.isTemporary = isTemporary;
+        }
+    }
+
+    private StorageFailures() {
+    }
+
+    /** Returns whether the database is full or busy, so that the same work can succeed later. */
+    static boolean isTemporary(Throwable failure) {
+        Kind kind = kind(failure);
+        return kind != null && kind.isTemporary && !(failure instanceof TransactionMisuse);
+    }
+
+    /** Returns whether the database has failed, whatever the message. */
+    static boolean concernsDatabase(Throwable failure) {
+        return kind(failure) != null;
+    }
+
+    /** Returns a failure and its causes, outermost first. */
+    static List<Throwable> chain(Throwable failure) {
+        List<Throwable> chain = new ArrayList<>();
+        for (Throwable cause = failure; cause != null && chain.size() < CAUSES_MAX; cause = cause.getCause()) {
+            chain.add(cause);
+        }
+        return chain;
+    }
+
+    private static Kind kind(Throwable failure) {
+        for (Throwable cause : chain(failure)) {
+            // Other databases use the same numbers for other errors.
+            boolean isSqlite = cause instanceof SQLException && cause.toString().toLowerCase(Locale.ROOT).contains("sqlite");
+            int code = isSqlite ? ((SQLException) cause).getErrorCode() & 0xff : 0;
+            for (Kind kind : Kind.values()) {
+                if (kind.code == code || kind.androidClass.equals(cause.getClass().getSimpleName())) {
+                    return kind;
+                }
+            }
+        }
+        return null;
+    }
+}

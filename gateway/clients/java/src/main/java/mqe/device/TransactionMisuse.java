@@ -1,0 +1,22 @@
+package mqe.device;
+
+/** The application's code took control of a transaction that belongs to the device. */
+final class TransactionMisuse extends IllegalStateException {
+    private static final long serialVersionUID = 1L;
+
+    private TransactionMisuse(String message, Throwable cause) {
+        super(message, cause);
+    }
+
+    static TransactionMisuse control(Throwable cause) {
+        return new TransactionMisuse("a handler or Work began or ended a transaction, but the device owns it; remove setAutoCommit, commit,"
+                + " rollback and unpaired beginTransaction or endTransaction calls. Return to commit, throw to roll back,"
+                + " and use a SAVEPOINT to undo a part", cause);
+    }
+
+    static TransactionMisuse rolledBack() {
+        return new TransactionMisuse("the transaction was rolled back although its handler or Work returned, as it is on Android after a"
+                + " nested transaction has failed; catch the error inside the nested transaction and call setTransactionSuccessful,"
+                + " or use a SAVEPOINT instead", null);
+    }
+}

@@ -1,0 +1,199 @@
+package mqe.device;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.Savepoint;
+import java.sql.Statement;
+import java.util.Collections;
+import java.util.function.UnaryOperator;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
+
+/** What JDBC programs do with transactions. */
+class TransactionTest extends Fixture {
+    private static final String ORDER = message("u1", "a", "Mq-Reply-To: Q");
+
+    enum Misuse {
+        AUTO_COMMIT, AUTO_COMMIT_WITH_ROLLBACK, CAUGHT_AUTO_COMMIT, COMMIT, ROLLBACK, SQL_BEGIN, SQL_COMMIT, SQL_ROLLBACK, STORAGE_COMMIT,
+        CAUGHT_STORAGE_BEGIN
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void misuseCommitsNothing(Misuse misuse) throws Exception {
+        Handler<SQLException> handler = (message, transaction) -> {
+            record(message, transaction);
+            perform(misuse);
+            transaction.send("Q", OutgoingMessage.text("late"));
+        };
+        expectMisuse(handler);
+        Message message = Message.of(new byte[1], Collections.emptyMap(), Collections.emptyMap());
+        assertThrows(IllegalStateException.class, () -> device.transaction(transaction -> handler.handle(message, transaction)));
+        assertItems(ledger());
+        assertItems(device.pending(9));
+        assertEquals(0, pragma("foreign_keys"));
+        expectRecovery();
+    }
+
+    @Test
+    void commitIsPreventedWhereTheApplicationEnforcesForeignKeys() throws Exception {
+        storage.execute("CREATE TABLE lines (id INTEGER PRIMARY KEY, parent REFERENCES lines)");
+        storage.execute("PRAGMA foreign_keys = ON");
+        expectMisuse((message, transaction) -> {
+            record(message, transaction);
+            perform(Misuse.AUTO_COMMIT);
+        });
+        expectRecovery();
+        assertEquals(1, pragma("foreign_keys"));
+        assertItems(storage.query("PRAGMA foreign_key_check"));
+    }
+
+    @Test
+    void commitIsOnlyDetectedWhereForeignKeysAreDeclaredButNotEnforced() throws Exception {
+        storage.execute("CREATE TABLE lines (id INTEGER PRIMARY KEY, parent REFERENCES lines)");
+        expectMisuse((message, transaction) -> {
+            storage.execute("INSERT INTO lines VALUES (1, 99)");
+            sql("COMMIT");
+            transaction.send("Q", OutgoingMessage.text("late"));
+        });
+        expectMisuse((message, transaction) -> {
+            sql("COMMIT");
+            sql("BEGIN");
+            record(message, transaction);
+        });
+        expectMisuse((message, transaction) -> perform(Misuse.AUTO_COMMIT));
+        assertEquals(1, storage.query("SELECT 1 FROM lines").size());
+        expectRecovery();
+    }
+
+    @Test
+    void caughtErrorThatRolledBackCommitsNothing() throws Exception {
+        storage.execute("CREATE TABLE customers (name NOT NULL)");
+        gateway.script("/next", ORDER);
+        assertThrows(StorageException.class, () -> device.run((message, transaction) -> {
+            assertThrows(StorageException.class, () -> storage.execute("INSERT OR ROLLBACK INTO customers VALUES (NULL)"));
+            record(message, transaction);
+        }));
+        expectRecovery();
+    }
+
+    @Test
+    void savepointsAndCaughtErrorsWork() throws Exception {
+        storage.execute("CREATE TABLE customers (name NOT NULL)");
+        gateway.script("/next", ORDER);
+        runUntil((message, transaction) -> {
+            storage.execute("SAVEPOINT part");
+            record(message, transaction);
+            storage.execute("ROLLBACK TO part");
+            storage.execute("RELEASE part");
+            Savepoint savepoint = connection.setSavepoint();
+            record(message, transaction);
+            connection.rollback(savepoint);
+            assertThrows(StorageException.class, () -> storage.execute("INSERT INTO customers VALUES (NULL)"));
+            record(message, transaction);
+        }, () -> seen("DELETE", 1).call() && seen("/queues/", 1).call() && device.pending(1).isEmpty());
+        assertItems(ledger(), "a");
+        assertEquals(1, gateway.puts().size());
+        device.transaction(transaction -> connection.releaseSavepoint(connection.setSavepoint("named")));
+        assertTrue(connection.getAutoCommit());
+    }
+
+    @Test
+    void silentRollbackOfAnotherStorageIsDetected() throws Exception {
+        boolean[] isDoomed = {false};
+        Object other = Proxy.newProxyInstance(Storage.class.getClassLoader(), new Class<?>[] {Storage.class}, (proxy, method, values) -> {
+            if (method.getName().equals("commit") && isDoomed[0]) {
+                isDoomed[0] = false;
+                storage.rollback();
+                return null;
+            }
+            return method.invoke(storage, values);
+        });
+        device = Device.open(options(gateway.url()), (Storage) other);
+        assertThrows(IllegalStateException.class, () -> device.transaction(transaction -> isDoomed[0] = true));
+        expectMisuse((message, transaction) -> isDoomed[0] = true);
+        expectRecovery();
+    }
+
+    @Test
+    void durabilityIsReadBack() throws Exception {
+        new JdbcStorage(connection);
+        assertEquals(3, pragma("synchronous"));
+        new JdbcStorage(rewriting(sql -> sql.replace("EXTRA", "UNKNOWN")));
+        assertEquals(2, pragma("synchronous"));
+        assertThrows(StorageException.class, () -> new JdbcStorage(rewriting(sql -> sql.replaceAll("EXTRA|FULL", "NORMAL"))));
+    }
+
+    private void perform(Misuse misuse) throws SQLException, StorageException {
+        switch (misuse) {
+            case AUTO_COMMIT:
+            case AUTO_COMMIT_WITH_ROLLBACK:
+                try {
+                    connection.setAutoCommit(false);
+                    connection.commit();
+                } catch (SQLException e) {
+                    if (misuse == Misuse.AUTO_COMMIT) {
+                        throw e;
+                    }
+                    connection.rollback();
+                } finally {
+                    connection.setAutoCommit(true);
+                }
+                break;
+            case CAUGHT_AUTO_COMMIT:
+                assertThrows(SQLException.class, () -> connection.setAutoCommit(false));
+                break;
+            case CAUGHT_STORAGE_BEGIN:
+                assertThrows(IllegalStateException.class, storage::begin);
+                break;
+            case COMMIT:
+                connection.commit();
+                break;
+            case ROLLBACK:
+                connection.rollback();
+                break;
+            case STORAGE_COMMIT:
+                storage.commit();
+                break;
+            default:
+                sql(misuse.name().substring("SQL_".length()));
+        }
+    }
+
+    private void expectMisuse(Handler<SQLException> handler) throws Exception {
+        gateway.script("/next", ORDER);
+        assertTrue(assertThrows(IllegalStateException.class, () -> device.run(handler)).getMessage().contains("SAVEPOINT"));
+        assertTrue(connection.getAutoCommit());
+        assertItems(gateway.requests("/messages/u1"));
+    }
+
+    private void expectRecovery() throws Exception {
+        assertItems(ledger());
+        assertItems(device.pending(9));
+        assertItems(gateway.puts());
+        gateway.script("/next", ORDER);
+        runUntil(this::record, seen("DELETE", 1));
+        assertItems(ledger(), "a");
+    }
+
+    private void sql(String sql) throws SQLException {
+        try (Statement statement = connection.createStatement()) {
+            statement.execute(sql);
+        }
+    }
+
+    private long pragma(String name) throws StorageException {
+        return Database.number(storage.query("PRAGMA " + name).get(0)[0]);
+    }
+
+    private Connection rewriting(UnaryOperator<String> rewrite) {
+        return (Connection) Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {Connection.class},
+                (proxy, method, values) -> connection.prepareStatement(rewrite.apply((String) values[0])));
+    }
+}
