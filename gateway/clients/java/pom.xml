@@ -18,9 +18,23 @@
     <maven.compiler.release>8</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
+    <android.runtime>7.0.0_r1-robolectric-r1-i7</android.runtime>
   </properties>
 
   <dependencies>
+    <dependency>
+      <!-- Only AndroidStorage uses it. This is the last version on Maven Central. -->
+      <groupId>com.google.android</groupId>
+      <artifactId>android</artifactId>
+      <version>4.1.1.4</version>
+      <scope>provided</scope>
+      <exclusions>
+        <exclusion>
+          <groupId>*</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
@@ -82,6 +96,16 @@
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.7.0</version>
+        <configuration>
+          <argLine>--enable-native-access=ALL-UNNAMED -XX:TieredStopAtLevel=1</argLine>
+          <!-- Robolectric loads Android's classes itself, from the jar that Maven has fetched. -->
+          <classpathDependencyExcludes>org.robolectric:android-all-instrumented</classpathDependencyExcludes>
+          <systemPropertyVariables>
+            <robolectric.offline>true</robolectric.offline>
+            <robolectric.sqliteMode>LEGACY</robolectric.sqliteMode>
+            <robolectric.dependency.dir>${settings.localRepository}/org/robolectric/android-all-instrumented/${android.runtime}</robolectric.dependency.dir>
+          </systemPropertyVariables>
+        </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
@@ -135,4 +159,56 @@
       </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <profile>
+      <!-- A build without tests does not download these 120 MB. -->
+      <id>robolectric</id>
+      <activation>
+        <property>
+          <name>!maven.test.skip</name>
+        </property>
+      </activation>
+      <dependencies>
+        <dependency>
+          <groupId>org.robolectric</groupId>
+          <artifactId>robolectric</artifactId>
+          <version>4.18.1</version>
+          <scope>test</scope>
+          <!-- DatabaseTestRunner needs none of these. AndroidX is not on Maven Central, and the native runtime has 160 MB. -->
+          <exclusions>
+            <exclusion>
+              <groupId>androidx.test</groupId>
+              <artifactId>*</artifactId>
+            </exclusion>
+            <exclusion>
+              <groupId>androidx.test.espresso</groupId>
+              <artifactId>*</artifactId>
+            </exclusion>
+            <exclusion>
+              <groupId>org.robolectric</groupId>
+              <artifactId>nativeruntime-dist-compat</artifactId>
+            </exclusion>
+            <exclusion>
+              <groupId>com.ibm.icu</groupId>
+              <artifactId>icu4j</artifactId>
+            </exclusion>
+          </exclusions>
+        </dependency>
+        <dependency>
+          <groupId>org.robolectric</groupId>
+          <artifactId>android-all-instrumented</artifactId>
+          <version>${android.runtime}</version>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <!-- Robolectric is a JUnit 4 runner. -->
+          <groupId>org.junit.vintage</groupId>
+          <artifactId>junit-vintage-engine</artifactId>
+          <version>6.1.3</version>
+          <scope>test</scope>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
 </project>
