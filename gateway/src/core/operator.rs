@@ -17,5 +17,6 @@ pub(super) mod scheduled;
 pub(super) mod startup;
 mod states;
 pub(super) mod status;
+mod stopped;
 pub(super) mod submit;
 mod versions;

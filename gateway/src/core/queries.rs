@@ -45,6 +45,11 @@ impl Core {
         info
     }
 
+    /// Returns whether a device has been sent a message that it has not settled.
+    pub(crate) fn has_unsettled(&self, name: &DeviceName) -> bool {
+        self.stores.area.device(name).is_some_and(|device| device.in_doubt > 0)
+    }
+
     /// Returns a page with at most one member of a group, or `None` if there is no such group.
     pub(crate) fn next_member(
         &self,

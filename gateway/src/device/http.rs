@@ -7,6 +7,7 @@ mod headers;
 mod messages;
 mod origin;
 mod problem;
+mod proxies;
 mod range;
 mod routes;
 mod session;

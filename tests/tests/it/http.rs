@@ -1,6 +1,7 @@
 //! HTTP devices: receiving, settling and putting messages, recovery after a crash, and error responses.
 
 mod polls;
+mod proxies;
 mod repeats;
 mod semantics;
 mod websocket;
@@ -281,7 +282,7 @@ fn all_openapi_operations_are_served() {
     let service = start("[devices]\nrequire_token = true\n");
     let file: Value = serde_json::from_str(&call(&service, "GET /v1/openapi.json", &[], "").body).unwrap();
     let paths = file["paths"].as_object().unwrap();
-    assert_eq!(paths.len(), 8);
+    assert_eq!(paths.len(), 11);
     for (path, operations) in paths {
         for method in operations.as_object().unwrap().keys() {
             let request = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));

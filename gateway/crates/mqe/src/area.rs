@@ -95,6 +95,7 @@ pub struct Area {
     notices: Notices,
     removals: RemovalCheck,
     slot_sweep: SlotSweep,
+    stopped: operations::StoppedDevices,
 }
 
 impl Area {

@@ -58,6 +58,8 @@ pub(crate) enum SessionCommand {
     FailedDelivery { device: DeviceName, uid: Uid },
     /// Counts the delivery that an MQTT client left unsettled. See [`mqe::area::Area::count_ignored_delivery`].
     IgnoredDelivery { device: DeviceName, uid: Uid },
+    /// Records that a device's library has stopped or continues. See [`mqe::area::Area::set_stopped`].
+    SetStopped { device: DeviceName, evidence: Option<String>, responder: oneshot::Sender<Position> },
     /// Flags messages as suspected poison messages. See [`mqe::area::Area::suspect`].
     SuspectedPoison { device: DeviceName, uids: Vec<Uid> },
     /// Responds once the connection's earlier commands have been applied.
@@ -140,6 +142,10 @@ impl Devices {
             SessionCommand::IgnoredDelivery { device, uid } => {
                 let limit = deliveries_max(&device, placement, stores);
                 stores.area.count_ignored_delivery(&device, uid, limit, &mut turn.batch);
+            }
+            SessionCommand::SetStopped { device, evidence, responder } => {
+                stores.area.set_stopped(&device, evidence, &mut turn.batch);
+                reply(responder, storage.position(turn));
             }
             SessionCommand::SuspectedPoison { device, uids } => stores.area.suspect(&device, &uids),
             SessionCommand::Barrier { responder } => reply(responder, ()),

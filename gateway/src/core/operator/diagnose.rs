@@ -9,6 +9,7 @@ use mqe::area::{
 use crate::core::devices::hosted::deliveries_max;
 use crate::core::event_loop::Core;
 use crate::core::operator::scheduled::ScheduledBacklog;
+use crate::core::operator::stopped::diagnose_stopped;
 use crate::schema::human::count;
 use crate::schema::{Advice, DeviceDiagnosis, DeviceState, DownloadProgress, Problem, Remedy, human};
 
@@ -60,6 +61,7 @@ impl Core {
         }
 
         diagnose_access(&view, &mut found);
+        diagnose_stopped(name, &self.stores, &mut found);
         let lacks_token = states.contains(DeviceState::NoToken);
         if lacks_token {
             let fact = "it has no token, and this gateway requires one";

@@ -1,4 +1,4 @@
-//! Parses the standard headers `Content-Type`, `Content-Encoding` and `If-Match` (RFC 9110), and those of W3C Trace Context.
+//! Parses the standard headers `Content-Type`, `Content-Encoding` and `If-Match` (RFC 9110), `Prefer` (RFC 7240), and those of W3C Trace Context.
 
 use axum::http::{HeaderMap, HeaderName, header};
 
@@ -55,6 +55,17 @@ pub(super) fn content_encoding(headers: &HeaderMap) -> Option<String> {
     let codings =
         list(headers, header::CONTENT_ENCODING).filter(|name| !name.eq_ignore_ascii_case("identity"));
     Some(Vec::from_iter(codings).join(", ")).filter(|text| !text.is_empty())
+}
+
+/// Returns whether a request has a preference without a value.
+pub(super) fn prefers(headers: &HeaderMap, preference: &str) -> bool {
+    list(headers, HeaderName::from_static("prefer")).any(|name| name.eq_ignore_ascii_case(preference))
+}
+
+/// Returns the entity tags in `If-Match`, if there is such a header.
+pub(super) fn required_tags(headers: &HeaderMap) -> Option<Vec<String>> {
+    let tags = list(headers, header::IF_MATCH).map(str::to_owned);
+    headers.contains_key(header::IF_MATCH).then(|| tags.collect())
 }
 
 #[derive(Debug, thiserror::Error)]

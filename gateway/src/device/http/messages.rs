@@ -13,21 +13,29 @@ use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
-use mq_wire::QName;
+use mq_wire::{QName, Reason};
 use mqe::frame::MessageHead;
 use mqe::{DeviceId, DeviceMessage, Uid};
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 
 use super::Connection;
 use super::headers::TRACE_CONTEXT;
 use super::problem::Problem;
-use super::range::{RangeRequest, Selection};
+use super::proxies::fit_headers;
+use super::range::{BodyRequest, Selection};
 use super::routes::Device;
-use super::session::{Call, Delivery, MessagePoll, REQUESTS_MAX, Reply, too_many_requests};
-use crate::core::{DownloadSource, MemoryPermit};
+use super::session::{Call, Delivery, MessagePoll, REQUESTS_MAX, Reply, too_many_requests, unavailable};
+use crate::core::{DownloadSource, MemoryPermit, RefusedAction};
 use crate::device::download::{Chunk, Download, DownloadError, Opened};
 use crate::device::metadata::Metadata;
 use crate::device::text::DevicePayload;
+
+/// The length above which the tag of a whole message has its digest, so that the client can resume it. Firmware that only receives
+/// short messages may have no space for such a tag.
+const RESUMABLE_BYTES: usize = 16 << 10;
+/// The delivery at which headers that are too long for a proxy make their message a dead letter.
+const LONG_HEADER_DELIVERIES: u8 = 7;
 
 /// Returns the path of a message's body.
 pub(in crate::device) fn body_path(device: DeviceId, uid: Uid) -> String {
@@ -51,42 +59,78 @@ pub(super) async fn next(
     let Query(NextQuery { wait, overtake }) = query?;
     let wait_ms = wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
     let overtaken = overtake.as_deref().map(parse_uid).transpose()?;
-    let range = RangeRequest::parse(&headers)?;
+    let request = BodyRequest::parse(&headers)?;
     check_concurrency(&device)?;
-    // A new request on a connection proves that the client has read the previous response.
     let name = device.id.name();
+    // Such a request must not start a delivery. After a restart, that would look like one that the client has begun.
+    if request.needs_earlier_delivery() {
+        let core = device.sessions.server.core.connection();
+        if !core.query(move |core| core.has_unsettled(&name)).await.map_err(|_| unavailable())? {
+            return Err(other_body());
+        }
+    }
+
+    // A new request on a connection proves that the client has read the previous response.
     let mut unsettled = connection
         .replace_redelivered(None)
-        .filter(|(device_name, uid)| *device_name == name && Some(*uid) != overtaken)
+        .filter(|(device_name, uid)| {
+            *device_name == name && Some(*uid) != overtaken && !request.is_resumption()
+        })
         .map(|(_, uid)| uid);
     loop {
         let poll = MessagePoll {
             wait: Duration::from_millis(wait_ms.into()),
             unsettled: unsettled.take(),
             overtaken,
-            has_range: range.is_some(),
+            has_range: !request.is_plain(),
         };
         let Reply::Message(delivery) = device.call(Call::Next(poll)).await? else {
-            return Ok(StatusCode::NO_CONTENT.into_response());
+            return if request.needs_message() {
+                Err(other_body())
+            } else {
+                Ok(StatusCode::NO_CONTENT.into_response())
+            };
         };
         let Delivery { packet, source, whole } = *delivery;
         let head = source.head;
-        let (response, has_end) = match whole.filter(|_| range.is_none()) {
-            Some((message, permits)) => {
+        let (mut response, has_end) = match whole {
+            Some((message, permits)) if request.is_plain() => {
                 let payload = device.link.form.payload(&message);
                 device.link.report_unconverted_text(&head, &message, payload.is_text).await;
                 (whole_response(packet, &head, &message, payload, permits), true)
             }
-            None => match Streamer::new(&device, &connection, range.as_ref()).deliver(packet, source).await {
-                // The message has been withdrawn, so the one after it is next.
-                Err(DownloadError::Gone(_)) => continue,
-                outcome => outcome?,
-            },
+            whole => {
+                drop(whole);
+                match Streamer::new(&device, &connection, &request).deliver(packet, source).await {
+                    Err(gone @ DownloadError::Gone(_)) if request.needs_message() => return Err(gone.into()),
+                    // The message has been withdrawn, so the one after it is next.
+                    Err(DownloadError::Gone(_)) => continue,
+                    outcome => outcome?,
+                }
+            }
         };
+
+        let is_too_long = !fit_headers(&headers, response.headers_mut()) && device.is_proxied;
+        if is_too_long && !request.is_resumption() && head.deliveries >= LONG_HEADER_DELIVERIES {
+            drop(response);
+            reject_long_headers(&device, head.uid).await?;
+            continue;
+        }
         // Do not count the first delivery, because that would cost a write for every message.
-        connection.replace_redelivered((head.resent && has_end).then_some((name, head.uid)));
+        let may_count = head.resent && has_end && !device.is_proxied;
+        connection.replace_redelivered(may_count.then_some((name, head.uid)));
         return Ok(response);
     }
+}
+
+/// Makes a message a dead letter whose headers a proxy evidently refuses, so that it blocks no later one.
+async fn reject_long_headers(device: &Device, uid: Uid) -> Result<(), Problem> {
+    let detail = format!(
+        "the headers of message {uid} are too long for a proxy's default buffer, so it is now a dead letter; \
+         upgrade the device's library, or raise proxy_buffer_size in nginx"
+    );
+    device.record_refusal(RefusedAction::Delivery, detail).await;
+    device.reject(uid, Reason::PROPERTIES_TOO_BIG).await
 }
 
 /// Returns the body of a message that the device has been sent, in any protocol.
@@ -98,21 +142,43 @@ pub(super) async fn body(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     query?;
-    let range = RangeRequest::parse(&headers)?.filter(|_| method != Method::HEAD);
-    check_concurrency(&device)?;
+    let mut request = BodyRequest::parse(&headers)?;
+    if method == Method::HEAD {
+        request = request.without_range();
+    }
     connection.replace_redelivered(None);
-    let (source, packet) = device.link.find(parse_uid(&device.uid_or_queue)?).await?;
-    let head = source.head;
-    let mut opened = device.link.clone().open(source, device.link.form).await?;
-    let tag = entity_tag(packet, &opened.download);
-    let streamer = Streamer::new(&device, &connection, range.as_ref());
-    let selection = streamer.select(&opened.download, &tag);
+    let (head, packet, mut opened) = open_unsettled(&device).await?;
+    let tag = entity_tag(packet, opened.download.payload().summary().sha256);
+    let selection = request.select(opened.download.length(), &tag);
     match selection.range(opened.download.length()) {
         Some(range) if method == Method::HEAD => opened.download.repeat(range.end),
         Some(range) => opened.download.request(range).await?,
         None => {}
     }
-    Ok(streamer.respond(&head, opened, &tag, selection))
+    let mut response = Streamer::new(&device, &connection, &request).respond(&head, opened, &tag, selection);
+    fit_headers(&headers, response.headers_mut());
+    Ok(response)
+}
+
+/// Returns the properties of such a message as a body.
+pub(super) async fn properties(
+    device: Device,
+    query: Result<Query<NoQuery>, QueryRejection>,
+) -> Result<Response, Problem> {
+    query?;
+    let (head, _, Opened { message, mut download, .. }) = open_unsettled(&device).await?;
+    let metadata = Metadata::describe(&message, &head, download.payload().is_text());
+    let encoded = serde_urlencoded::to_string(&metadata.properties).unwrap_or_default();
+    download.charge(encoded.len()).await;
+    let content_type = [(header::CONTENT_TYPE, "application/x-www-form-urlencoded")];
+    Ok((content_type, [("mq-uid", head.uid.to_string())], encoded).into_response())
+}
+
+/// Opens the message in a request's path, and returns it with the packet id of its delivery.
+async fn open_unsettled(device: &Device) -> Result<(MessageHead, u16, Opened), Problem> {
+    check_concurrency(device)?;
+    let (source, packet) = device.link.find(parse_uid(&device.uid_or_queue)?).await?;
+    Ok((source.head, packet, device.link.clone().open(source, device.link.form).await?))
 }
 
 #[derive(Deserialize)]
@@ -123,9 +189,14 @@ pub(super) fn parse_uid(text: &str) -> Result<Uid, Problem> {
     Uid::from_text(text).ok_or_else(|| Problem::malformed("expected the Mq-Uid of a message"))
 }
 
-/// Returns a tag whose packet id serves `If-Match`, and whose digest serves `If-Range`.
-fn entity_tag(packet: u16, download: &Download) -> String {
-    format!("{packet}-{}", hex::encode(download.payload().summary().sha256))
+/// Returns a tag whose packet id identifies the delivery in a release, and whose digest identifies the body in a resumption.
+fn entity_tag(packet: u16, digest: impl AsRef<[u8]>) -> String {
+    format!("{packet}-{}", hex::encode(digest))
+}
+
+fn other_body() -> Problem {
+    let text = "the request is for a message that is gone, or that was not sent that far; discard what you have, and start again";
+    Problem::new(StatusCode::PRECONDITION_FAILED, text)
 }
 
 /// Limits a device's requests and downloads together, because each download holds a file and a chunk.
@@ -137,12 +208,12 @@ fn check_concurrency(device: &Device) -> Result<(), Problem> {
 struct Streamer<'a> {
     device: &'a Device,
     connection: &'a Connection,
-    range: Option<&'a RangeRequest>,
+    request: &'a BodyRequest,
 }
 
 impl<'a> Streamer<'a> {
-    fn new(device: &'a Device, connection: &'a Connection, range: Option<&'a RangeRequest>) -> Self {
-        Self { device, connection, range }
+    fn new(device: &'a Device, connection: &'a Connection, request: &'a BodyRequest) -> Self {
+        Self { device, connection, request }
     }
 
     /// Returns the response for a delivery, and whether it leaves the device with the end of the payload.
@@ -153,30 +224,23 @@ impl<'a> Streamer<'a> {
         download.announce(!head.resent).await?;
         self.device.link.report_unconverted_text(&head, &opened.message, download.payload().is_text()).await;
         download.charge(opened.envelope.len()).await;
-        let tag = entity_tag(packet, download);
-        if let Some(offset) = self.range.and_then(RangeRequest::unconditional_resumption)
+        let tag = entity_tag(packet, download.payload().summary().sha256);
+        if let Some(offset) = self.request.unconditional_resumption()
             && download.is_beyond_sent(offset).await?
         {
-            let text = format!(
-                "the next message is {}, of which fewer than {offset} bytes were sent; discard what you have, and start again",
-                head.uid
-            );
-            return Ok((Problem::new(StatusCode::PRECONDITION_FAILED, text).into_response(), false));
+            return Ok((other_body().into_response(), false));
         }
-        let selection = self.select(download, &tag);
+        let selection = self.request.select(download.length(), &tag);
         match &selection {
             // A device that has stored a message may still poll for it, but it does not resume it.
             Selection::Part(range) if range.start > 0 => download.request(range.clone()).await?,
             Selection::Part(range) => download.repeat(range.end),
             Selection::Whole => download.repeat(download.length()),
-            Selection::Unsatisfiable => {}
+            Selection::Unsatisfiable | Selection::SeveralRanges | Selection::OtherBody => {}
         }
-        let has_end = selection.range(download.length()).is_none_or(|range| range.end == download.length());
+        let has_end = selection == Selection::Unsatisfiable
+            || selection.range(download.length()).is_some_and(|range| range.end == download.length());
         Ok((self.respond(&head, opened, &tag, selection), has_end))
-    }
-
-    fn select(&self, download: &Download, tag: &str) -> Selection {
-        self.range.map_or(Selection::Whole, |range| range.select(download.length(), tag))
     }
 
     fn respond(&self, head: &MessageHead, opened: Opened, tag: &str, selection: Selection) -> Response {
@@ -188,25 +252,33 @@ impl<'a> Streamer<'a> {
         let content_range = match &selection {
             Selection::Whole => None,
             Selection::Part(range) => Some(format!("bytes {}-{}/{length}", range.start, range.end - 1)),
-            Selection::Unsatisfiable => Some(format!("bytes */{length}")),
+            Selection::Unsatisfiable | Selection::SeveralRanges => Some(format!("bytes */{length}")),
+            Selection::OtherBody => return other_body().into_response(),
         };
-        let own = [
-            ("accept-ranges", Some("bytes".to_owned())),
-            ("content-location", Some(body_path(self.device.id, head.uid))),
-            ("content-range", content_range),
-            ("mq-sha256", Some(hex::encode(summary.sha256))),
-            ("repr-digest", Some(format!("sha-256=:{}:", BASE64_STANDARD.encode(summary.sha256)))),
-        ];
-        headers.extend(valid_headers(own.into_iter().filter_map(|(name, value)| Some((name, value?)))));
+        headers.extend(valid_headers(content_range.map(|range| ("content-range", range)).into_iter()));
+        let identity = [("accept-ranges", "bytes".to_owned()), ("mq-sha256", hex::encode(summary.sha256))];
+        headers.extend(valid_headers(identity.into_iter()));
         let status = match selection {
             Selection::Whole => StatusCode::OK,
             Selection::Part(_) => StatusCode::PARTIAL_CONTENT,
-            Selection::Unsatisfiable => {
+            _ => {
                 headers.remove(header::CONTENT_TYPE);
-                let text = format!("the range starts after the body's {length} bytes");
+                let text = if selection == Selection::SeveralRanges {
+                    "a request may have only one range".to_owned()
+                } else {
+                    format!("the range starts after the body's {length} bytes")
+                };
                 return (headers, Problem::new(StatusCode::RANGE_NOT_SATISFIABLE, text)).into_response();
             }
         };
+
+        let about_content = [
+            ("content-location", body_path(self.device.id, head.uid)),
+            ("repr-digest", format!("sha-256=:{}:", BASE64_STANDARD.encode(summary.sha256))),
+            // nginx would otherwise take the whole body at once, which hides the progress and defeats a cancellation.
+            ("x-accel-buffering", "no".to_owned()),
+        ];
+        headers.extend(valid_headers(about_content.into_iter()));
         self.connection.unsent.request();
         (status, headers, Body::new(DownloadBody::new(download))).into_response()
     }
@@ -274,7 +346,10 @@ fn whole_response(
     permits: Vec<MemoryPermit>,
 ) -> Response {
     let metadata = Metadata::describe(message, head, payload.is_text);
-    let headers = message_headers(message.queue, metadata, &packet.to_string());
+    let is_resumable = payload.data.len() > RESUMABLE_BYTES;
+    let tag =
+        if is_resumable { entity_tag(packet, Sha256::digest(&payload.data)) } else { packet.to_string() };
+    let headers = message_headers(message.queue, metadata, &tag);
     (headers, Body::from(Bytes::from_owner(DataWithPermits(payload.data, permits)))).into_response()
 }
 

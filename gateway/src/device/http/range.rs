@@ -1,23 +1,25 @@
-//! Parses `Range` and `If-Range`, and selects the part of a body that they ask for (RFC 9110, section 14).
+//! Parses `Range`, `If-Range` and `If-Match`, and selects the part of a body that they ask for (RFC 9110, sections 13 and 14).
 
 use std::ops::Range;
 
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, header};
 
+use super::headers::required_tags;
 use super::problem::Problem;
 
-/// A request for one range of bytes.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct RangeRequest {
-    bytes: ByteRange,
-    /// The value of `If-Range`.
-    condition: Option<String>,
+/// The part of a body that a request asks for, and its conditions.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct BodyRequest {
+    range: Option<ByteRange>,
+    if_range: Option<String>,
+    if_match: Option<Vec<String>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ByteRange {
     From { first: u64, last: Option<u64> },
     Suffix { length: u64 },
+    Several,
 }
 
 /// The part of a body that a response has.
@@ -26,6 +28,9 @@ pub(super) enum Selection {
     Whole,
     Part(Range<u32>),
     Unsatisfiable,
+    SeveralRanges,
+    /// The body is not the one that `If-Match` names, or that the client has begun.
+    OtherBody,
 }
 
 impl Selection {
@@ -33,14 +38,95 @@ impl Selection {
         match self {
             Self::Whole => Some(0..length),
             Self::Part(range) => Some(range.clone()),
-            Self::Unsatisfiable => None,
+            Self::Unsatisfiable | Self::SeveralRanges | Self::OtherBody => None,
         }
     }
 }
 
-impl RangeRequest {
+impl BodyRequest {
+    pub(super) fn parse(headers: &HeaderMap) -> Result<Self, Problem> {
+        let if_range =
+            headers.get(header::IF_RANGE).map(|value| value.to_str().unwrap_or_default().to_owned());
+        Ok(Self { range: ByteRange::parse(headers)?, if_range, if_match: required_tags(headers) })
+    }
+
+    /// Ignores the range, as a server must for HEAD.
+    pub(super) fn without_range(self) -> Self {
+        Self { range: None, ..self }
+    }
+
+    /// Returns whether it asks for the whole of any body.
+    pub(super) fn is_plain(&self) -> bool {
+        self.range.is_none() && self.if_match.is_none()
+    }
+
+    /// Returns whether the client has the start of a body.
+    pub(super) fn is_resumption(&self) -> bool {
+        matches!(self.range, Some(ByteRange::From { first: 1.., .. }))
+    }
+
+    /// Returns whether only a message that the client has been sent can satisfy it.
+    pub(super) fn needs_earlier_delivery(&self) -> bool {
+        self.unconditional_resumption().is_some() || self.names_body()
+    }
+
+    /// Returns whether a response without a message would look like a success to the client.
+    pub(super) fn needs_message(&self) -> bool {
+        self.if_match.is_some() || self.is_resumption() && self.if_range.is_none()
+    }
+
+    /// Returns the offset from which a client resumes without saying which body it has begun, as `curl -C -` does.
+    pub(super) fn unconditional_resumption(&self) -> Option<u32> {
+        match self.range {
+            Some(ByteRange::From { first: first @ 1.., last: None })
+                if self.if_range.is_none() && !self.names_body() =>
+            {
+                Some(clamp(first, u32::MAX))
+            }
+            _ => None,
+        }
+    }
+
+    /// Selects from a body. Its entity tag ends with its digest, which alone decides whether a condition holds.
+    pub(super) fn select(&self, length: u32, tag: &str) -> Selection {
+        let matches = |condition: &String| {
+            let named = condition.strip_prefix('"').and_then(|quoted| quoted.strip_suffix('"'));
+            // The tag of a short message has no digest. It can recur, so it is not enough to join two parts.
+            named.is_some_and(|named| {
+                named.rsplit('-').next() == tag.rsplit('-').next()
+                    || !self.is_resumption() && Some(named) == tag.split('-').next()
+            })
+        };
+        if self.names_body() && !self.if_match.iter().flatten().any(matches) {
+            return Selection::OtherBody;
+        }
+        // curl and wget take 416 for a complete file.
+        if self.unconditional_resumption().is_some_and(|offset| offset > length) {
+            return Selection::OtherBody;
+        }
+
+        let range = match self.range {
+            None => return Selection::Whole,
+            Some(_) if !self.if_range.as_ref().is_none_or(matches) => return Selection::Whole,
+            Some(ByteRange::Several) => return Selection::SeveralRanges,
+            // A client that asks for the start of every message must be able to get an empty one.
+            Some(ByteRange::From { first: 0, .. }) if length == 0 => return Selection::Whole,
+            Some(ByteRange::From { first, last }) => {
+                clamp(first, length)..last.map_or(length, |last| clamp(last.saturating_add(1), length))
+            }
+            Some(ByteRange::Suffix { length: suffix }) => length - clamp(suffix, length)..length,
+        };
+        if range.is_empty() { Selection::Unsatisfiable } else { Selection::Part(range) }
+    }
+
+    fn names_body(&self) -> bool {
+        self.if_match.as_ref().is_some_and(|tags| *tags != ["*"])
+    }
+}
+
+impl ByteRange {
     /// Returns `None` without a range, or with one in a unit other than bytes, which a server must ignore.
-    pub(super) fn parse(headers: &HeaderMap) -> Result<Option<Self>, Problem> {
+    fn parse(headers: &HeaderMap) -> Result<Option<Self>, Problem> {
         let invalid = || {
             Problem::malformed(
                 "invalid header Range: expected bytes=FIRST-, bytes=FIRST-LAST or bytes=-LENGTH",
@@ -53,55 +139,22 @@ impl RangeRequest {
             return Ok(None);
         }
         if ranges.contains(',') || lines.next().is_some() {
-            return Err(Problem::new(StatusCode::RANGE_NOT_SATISFIABLE, "a request may have only one range"));
+            return Ok(Some(Self::Several));
         }
+
         // A number that is too large is beyond any body.
         let number = |text: &str| {
             let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
             is_number.then(|| text.parse().unwrap_or(u64::MAX)).ok_or_else(invalid)
         };
-        let bytes = match ranges.trim().split_once('-').ok_or_else(invalid)? {
-            ("", length) => ByteRange::Suffix { length: number(length)? },
-            (first, "") => ByteRange::From { first: number(first)?, last: None },
+        Ok(Some(match ranges.trim().split_once('-').ok_or_else(invalid)? {
+            ("", length) => Self::Suffix { length: number(length)? },
+            (first, "") => Self::From { first: number(first)?, last: None },
             (first, last) if number(first)? <= number(last)? => {
-                ByteRange::From { first: number(first)?, last: Some(number(last)?) }
+                Self::From { first: number(first)?, last: Some(number(last)?) }
             }
             _ => return Err(invalid()),
-        };
-        let condition =
-            headers.get(header::IF_RANGE).map(|value| value.to_str().unwrap_or_default().to_owned());
-        Ok(Some(Self { bytes, condition }))
-    }
-
-    /// Returns the offset from which a client resumes without saying which body it has begun, as `curl -C -` does.
-    pub(super) fn unconditional_resumption(&self) -> Option<u32> {
-        match self.bytes {
-            ByteRange::From { first, last: None } if self.condition.is_none() => Some(clamp(first, u32::MAX)),
-            _ => None,
-        }
-    }
-
-    /// Selects from a body. Its entity tag ends with its digest, which alone decides whether `If-Range` matches.
-    pub(super) fn select(&self, length: u32, tag: &str) -> Selection {
-        let matches = |condition: &String| {
-            let named = condition.strip_prefix('"').and_then(|quoted| quoted.strip_suffix('"'));
-            named.is_some_and(|named| named.rsplit('-').next() == tag.rsplit('-').next())
-        };
-        if !self.condition.as_ref().is_none_or(matches) {
-            return Selection::Whole;
-        }
-        let range = match self.bytes {
-            ByteRange::From { first, last } => {
-                clamp(first, length)..last.map_or(length, |last| clamp(last.saturating_add(1), length))
-            }
-            ByteRange::Suffix { length: suffix } => length - clamp(suffix, length)..length,
-        };
-        match self.bytes {
-            // A client that asks for the start of every message must be able to get an empty one.
-            ByteRange::From { first: 0, .. } if length == 0 => Selection::Whole,
-            _ if range.is_empty() => Selection::Unsatisfiable,
-            _ => Selection::Part(range),
-        }
+        }))
     }
 }
 
@@ -117,8 +170,8 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(header::RANGE, range.parse().unwrap());
         headers.extend(condition.map(|condition| (header::IF_RANGE, condition.parse().unwrap())));
-        let request = RangeRequest::parse(&headers).map_err(|problem| problem.status.as_u16())?;
-        Ok(request.map_or(Selection::Whole, |request| request.select(100, "7-abc")))
+        let request = BodyRequest::parse(&headers).map_err(|problem| problem.status.as_u16())?;
+        Ok(request.select(100, "7-abc"))
     }
 
     #[test]
@@ -131,9 +184,9 @@ mod tests {
             ("bytes=-500", Ok(Selection::Part(0..100))),
             ("bytes=-0", Ok(Selection::Unsatisfiable)),
             ("bytes=100-", Ok(Selection::Unsatisfiable)),
-            ("bytes=4294967296-", Ok(Selection::Unsatisfiable)),
+            ("bytes=4294967296-", Ok(Selection::OtherBody)),
             ("lines=1-2", Ok(Selection::Whole)),
-            ("bytes=0-1,3-4", Err(416)),
+            ("bytes=0-1,3-4", Ok(Selection::SeveralRanges)),
             ("bytes=5-4", Err(400)),
             ("bytes=+1-", Err(400)),
             ("bytes=-", Err(400)),

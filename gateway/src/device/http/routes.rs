@@ -17,7 +17,7 @@ use bytes::Bytes;
 use mq_wire::{CorrelId, Reason};
 use mqe::area::{LoginClientInfo, Repeat};
 use mqe::frame::{self, ErrorCode, PutOutcome};
-use mqe::{DeviceId, DeviceName, Incarnation, Sequence};
+use mqe::{DeviceId, DeviceName, Incarnation, Sequence, Uid};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_util::task::TaskTracker;
@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 use super::headers::{MediaType, TRACE_CONTEXT, content_encoding, if_match, trace_context};
 use super::problem::Problem;
 use super::session::{Call, Reply, Sessions, unavailable};
-use super::{Connection, messages, origin};
+use super::{Connection, messages, origin, proxies};
 use crate::clock;
 use crate::core::{Command, Lane, RefusedAction, SessionCommand};
 use crate::device::DeviceServer;
@@ -38,6 +38,10 @@ use crate::settings::QueueAddress;
 
 const OPENAPI: &str = include_str!("../../../device-openapi.json");
 
+/// The header that tells the gateway's responses from a proxy's own.
+const GATEWAY_MARK: (&str, &str) = ("mq-gateway", "1");
+/// The number of characters that are kept of a stopped library's evidence.
+const EVIDENCE_CHARACTERS_MAX: usize = 200;
 /// The maximum number of headers in a request.
 const HEADERS_MAX: usize = 32;
 /// The message property with a put's `Content-Encoding`.
@@ -57,15 +61,19 @@ pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker)
         .route("/v1/devices/{device}/messages/next", get(messages::next).head(only_get).fallback(only_get))
         .route("/v1/devices/{device}/messages/{uid}", delete(confirm))
         .route("/v1/devices/{device}/messages/{uid}/body", get(messages::body))
+        .route("/v1/devices/{device}/messages/{uid}/properties", get(messages::properties))
+        .route("/v1/devices/{device}/messages/{uid}/failed", post(count_failure))
         .route("/v1/devices/{device}/messages/{uid}/reject", post(reject))
         .route("/v1/devices/{device}/messages/{uid}/release", post(release))
         .route("/v1/devices/{device}/queues/{*queue}", post(put))
         .route("/v1/devices/{device}/results/{message_id}", post(report_result))
         .route("/v1/devices/{device}/incarnations", post(reserve))
+        .route("/v1/devices/{device}/stopped", post(report_stop).delete(report_continuation))
         .route("/v1/openapi.json", get(async || ([(header::CONTENT_TYPE, "application/json")], OPENAPI)))
         .method_not_allowed_fallback(move || async move { wrong_method() })
         .fallback(upgrade)
         .layer(middleware::from_fn_with_state(Arc::clone(&sessions), check_headers))
+        .layer(middleware::map_response(async |response: Response| ([GATEWAY_MARK], response)))
         .with_state(sessions)
 }
 
@@ -119,6 +127,7 @@ pub(super) struct Device {
     /// Keeps the session open for the whole request.
     pub(super) link: DownloadLink,
     put_bytes_max: u32,
+    pub(super) is_proxied: bool,
 }
 
 impl FromRequestParts<Arc<Sessions>> for Device {
@@ -150,13 +159,51 @@ impl FromRequestParts<Arc<Sessions>> for Device {
         };
         connection.logged_in.cancel();
         let sessions = Arc::clone(sessions);
-        Ok(Self { sessions, id, token, caller, uid_or_queue: target.uid, link: *link, put_bytes_max })
+        Ok(Self {
+            sessions,
+            id,
+            token,
+            caller,
+            uid_or_queue: target.uid,
+            link: *link,
+            put_bytes_max,
+            is_proxied: proxies::is_proxied(parts),
+        })
     }
 }
 
 impl Device {
     pub(super) async fn call(&self, call: Call) -> Result<Reply, Refusal> {
         self.sessions.call(self.id, &self.token, self.caller, call).await
+    }
+
+    pub(super) async fn reject(&self, uid: Uid, reason: Reason) -> Result<(), Problem> {
+        let rejected =
+            self.call(Call::Settle { uid, packet: None, refusal: Some(frame::Refusal::Rejected(reason)) });
+        let refusal =
+            Refusal::new(ErrorCode::LATER, 1_000, "the dead-letter queue has not taken the message yet");
+        tokio::time::timeout(REJECT_TIME_MAX, rejected).await.map_err(|_| refusal)??;
+        Ok(())
+    }
+
+    /// Records a refusal for `devices show`.
+    pub(super) async fn record_refusal(&self, action: RefusedAction, detail: String) {
+        self.notify(SessionCommand::Refused { device: self.id.name(), action, detail }).await;
+    }
+
+    async fn notify(&self, command: SessionCommand) {
+        // Ignore the error: if the core has stopped, there is nothing to record it in.
+        let _ = self.sessions.server.core.connection().send(Lane::Control, Command::Session(command)).await;
+    }
+
+    async fn set_stopped(&self, evidence: Option<String>) -> Result<StatusCode, Problem> {
+        let core = self.sessions.server.core.connection();
+        let device = self.id.name();
+        let command =
+            |responder| Command::Session(SessionCommand::SetStopped { device, evidence, responder });
+        let position = core.call(Lane::Control, command).await.map_err(|_| unavailable())?;
+        core.wait_durable(Some(position)).await.map_err(|_| unavailable())?;
+        Ok(StatusCode::NO_CONTENT)
     }
 
     async fn complete_delivery(
@@ -185,10 +232,28 @@ async fn reject(
     query: Result<Query<RejectQuery>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
     let reason = query?.reason.map_or(Reason::UNEXPECTED_ERROR, |reason| Reason(reason.get().into()));
-    let rejected = device.complete_delivery(None, Some(frame::Refusal::Rejected(reason)));
-    let refusal =
-        Refusal::new(ErrorCode::LATER, 1_000, "the dead-letter queue has not taken the message yet");
-    tokio::time::timeout(REJECT_TIME_MAX, rejected).await.map_err(|_| refusal)?
+    device.reject(messages::parse_uid(&device.uid_or_queue)?, reason).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Counts a failed delivery behind a proxy. A direct connection gives its own evidence of one.
+async fn count_failure(device: Device) -> Result<StatusCode, Problem> {
+    let uid = messages::parse_uid(&device.uid_or_queue)?;
+    if device.is_proxied {
+        device.notify(SessionCommand::FailedDelivery { device: device.id.name(), uid }).await;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn report_stop(device: Device, body: Body) -> Result<StatusCode, Problem> {
+    let (data, _charge) = read_body(&device, body).await?;
+    device
+        .set_stopped(Some(String::from_utf8_lossy(&data).chars().take(EVIDENCE_CHARACTERS_MAX).collect()))
+        .await
+}
+
+async fn report_continuation(device: Device) -> Result<StatusCode, Problem> {
+    device.set_stopped(None).await
 }
 
 #[derive(Deserialize)]
@@ -259,14 +324,7 @@ async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Respo
         Ok(read) => read,
         Err(problem) => {
             tracing::info!(device = %device.id, why = problem.text, "a put was refused");
-            let refused = SessionCommand::Refused {
-                device: device.id.name(),
-                action: RefusedAction::Put,
-                detail: problem.text.clone(),
-            };
-            // Ignore the error: if the core has stopped, the refusal cannot be recorded.
-            let _ =
-                device.sessions.server.core.connection().send(Lane::Control, Command::Session(refused)).await;
+            device.record_refusal(RefusedAction::Put, problem.text.clone()).await;
             return Err(problem);
         }
     };

@@ -107,6 +107,57 @@ fn withdrawn_download_stops_and_the_device_is_told() {
 }
 
 #[test]
+fn resumption_never_continues_with_another_message_or_ends_in_success_without_one() {
+    let mut gateway = gateway("");
+    put(&gateway, "DEV_1", &text(LONG), &[Replace]);
+    let first = next(&gateway, &["Range: bytes=0-99999"]);
+    let old_tag = format!("If-Match: {}", first.header("etag"));
+    assert_eq!(next(&gateway, &["Range: bytes=100000-199999", &old_tag]).status, 206);
+    let id = put(&gateway, "DEV_1", &"y".repeat(LONG), &[Replace]);
+    for _ in 0..2 {
+        assert_eq!(next(&gateway, &["Range: bytes=200000-"]).status, 412);
+        assert_eq!(next(&gateway, &["Range: bytes=200000-299999", &old_tag]).status, 412);
+        gateway.kill();
+        gateway.restart();
+    }
+
+    let second = next(&gateway, &["Range: bytes=0-99999"]);
+    for request in ["GET messages/next".to_owned(), body_request(&second)] {
+        assert_eq!(call(&gateway, &request, &["Range: bytes=10-19", &old_tag], "").status, 412);
+        assert_eq!(call(&gateway, &request, &[&old_tag], "").status, 412);
+    }
+    gateway.kill();
+    gateway.restart();
+    assert_eq!(next(&gateway, &[&format!("Range: bytes={}-", LONG + 1)]).status, 412);
+    // The restart has left it in doubt, so the resumption is what withdraws it.
+    succeeds(&gateway, &format!("deliveries cancel {id} --yes"), "");
+    assert_eq!(next(&gateway, &["Range: bytes=100000-"]).status, 410);
+    assert_eq!(next(&gateway, &["Range: bytes=100000-"]).status, 412);
+    assert_eq!(next(&gateway, &["Range: bytes=100000-199999"]).status, 412);
+}
+
+#[test]
+fn unchanged_message_resumes_with_any_condition_also_after_a_restart() {
+    let mut gateway = gateway("");
+    for length in [200_000, LONG] {
+        put(&gateway, "DEV_1", &text(length), &[]);
+        let first = next(&gateway, &[]);
+        for condition in ["If-Range", "If-Match", "X-None"] {
+            gateway.kill();
+            gateway.restart();
+            let rest =
+                next(&gateway, &["Range: bytes=70000-", &format!("{condition}: {}", first.header("etag"))]);
+            assert!(rest.status == 206 && rest.body == first.body[70_000..], "{length} {condition}");
+        }
+
+        assert_eq!(next(&gateway, &["Range: bytes=0-1,5-6", "If-Range: \"1-00\""]).status, 200);
+        let beyond = next(&gateway, &[&format!("Range: bytes={length}-")]);
+        assert!(beyond.status == 416 && !beyond.head.contains("repr-digest"), "{beyond:?}");
+        receive(&gateway, "DEV-1");
+    }
+}
+
+#[test]
 fn download_without_a_delivery_record_can_be_cancelled_until_its_last_byte() {
     let gateway = gateway("");
     for (range, outcome) in [("0-9", "is cancelled"), ("0-", "too late")] {

@@ -78,6 +78,7 @@ impl Area {
         let number = self.served(device)?.number;
         self.groups.on_reset(&self.registry[number], &mut self.messages);
         self.exchange().update_device(number, batch, |device| device.is_reset = true);
+        self.set_stopped(device, None, batch);
         Ok(())
     }
 

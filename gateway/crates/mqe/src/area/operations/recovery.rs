@@ -38,6 +38,7 @@ impl Area {
             notices: Notices::default(),
             removals: RemovalCheck { cursor: DeviceNumber::NONE, due: now.instant },
             slot_sweep: SlotSweep::default(),
+            stopped: BTreeMap::new(),
             settings,
         };
         let area_keys = || recovered.keyed.iter().filter(|(key, _)| key.first() == Some(&keys::AREA));
@@ -61,6 +62,7 @@ impl Area {
         {
             area.exchange().set_timer(number);
         }
+        area.recover_stopped(recovered, batch);
         Ok(area)
     }
 

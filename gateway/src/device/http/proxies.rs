@@ -1,0 +1,43 @@
+//! What the listener does differently for a request that has passed an HTTP proxy (http.md#proxies).
+
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Version, header};
+
+use super::headers::{TRACE_CONTEXT, prefers};
+
+/// The headers by which a proxy shows itself. nginx adds none by default, but speaks HTTP/1.0.
+const PROXY_HEADERS: [&str; 4] = ["via", "forwarded", "x-forwarded-for", "x-real-ip"];
+/// The length of a message's headers that fits nginx's default buffer of 4 KiB, together with the listener's own.
+const HEADER_BYTES_MAX: usize = 3_840;
+/// The longest content type that a response with separate properties has.
+const CONTENT_TYPE_BYTES_MAX: usize = 255;
+/// The preference of a client that can fetch long properties with a request of their own.
+const SEPARATE_PROPERTIES: &str = "mq-separate-properties";
+
+/// Returns whether a request has passed a proxy. That reads each response to its end, whatever happens to the device's link.
+pub(super) fn is_proxied(request: &Parts) -> bool {
+    request.version == Version::HTTP_10
+        || PROXY_HEADERS.into_iter().any(|name| request.headers.contains_key(name))
+}
+
+/// Replaces long properties with their length, if the client can fetch them. Returns whether a proxy can pass the headers on.
+pub(super) fn fit_headers(request: &HeaderMap, response: &mut HeaderMap) -> bool {
+    let line_bytes = response.iter().map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
+    if line_bytes.sum::<usize>() <= HEADER_BYTES_MAX {
+        return true;
+    }
+    if !prefers(request, SEPARATE_PROPERTIES) {
+        return false;
+    }
+
+    if let Some(properties) = response.remove("mq-properties") {
+        response.insert("mq-properties-length", properties.len().into());
+    }
+    for copy_of_property in TRACE_CONTEXT {
+        response.remove(copy_of_property);
+    }
+    if response.get(header::CONTENT_TYPE).is_some_and(|value| value.len() > CONTENT_TYPE_BYTES_MAX) {
+        response.insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/octet-stream"));
+    }
+    true
+}

@@ -1,0 +1,88 @@
+//! What a library needs behind a proxy, and its report that it has stopped. `interop/tills` runs the real proxies.
+
+use super::*;
+use crate::groups::succeeds;
+
+const VIA: &str = "Via: 1.1 proxy";
+
+fn send_with_long_property(service: &Service) -> String {
+    let property = format!("note={}", "x".repeat(5_000));
+    succeeds(service, &format!("send DEV_1 CMD --empty --property {property}"), "");
+    send(service, "DEV_1", &["after"]);
+    property
+}
+
+#[test]
+fn every_response_is_marked_as_the_gateways() {
+    let service = start("");
+    for (request, headers) in [
+        ("HEAD /v1/openapi.json", &[][..]),
+        ("GET messages/next", &[]),
+        ("GET /unknown", &[]),
+        ("PUT messages/next", &[]),
+        ("GET messages/next", &["Origin: https://example.com"]),
+    ] {
+        assert_eq!(call(&service, request, headers, "").header("mq-gateway"), "1", "{request}");
+    }
+}
+
+#[test]
+fn only_a_reported_failure_counts_behind_a_proxy() {
+    let service = start("[devices]\ndeliveries_max = 2\n");
+    send(&service, "DEV_1", &["poison", "after"]);
+    let next = || call(&service, "GET messages/next", &[VIA], "");
+    for _ in 0..6 {
+        assert_eq!(next().body, "poison");
+    }
+    for _ in 0..2 {
+        let failed = format!("POST messages/{}/failed", next().header("mq-uid"));
+        assert_eq!(call(&service, &failed, &[VIA], "").status, 204);
+    }
+    assert_eq!(call(&service, "GET messages/next?wait=30", &[VIA], "").body, "after");
+    assert_eq!(dead_letters(&service, 1)[0].0, Reason::BACKOUT_THRESHOLD_REACHED);
+}
+
+#[test]
+fn long_properties_are_separate_only_on_request() {
+    let service = start("");
+    let property = send_with_long_property(&service);
+    assert_eq!(get_next_message(&service).header("mq-properties"), property);
+
+    for _ in 0..10 {
+        let message = call(&service, "GET messages/next", &[VIA, "Prefer: mq-separate-properties"], "");
+        assert!(message.head.len() < 4_096);
+        assert_eq!(message.header("mq-properties-length"), property.len().to_string());
+        let request = format!("GET messages/{}/properties", message.header("mq-uid"));
+        assert_eq!(call(&service, &request, &[VIA], "").body, property);
+    }
+}
+
+#[test]
+fn headers_that_a_proxy_refuses_block_no_later_message() {
+    let service = start("");
+    send_with_long_property(&service);
+    let is_later = |_: &u32| call(&service, "GET messages/next?wait=30", &[VIA], "").body == "after";
+    assert_eq!((1..10).find(is_later), Some(7));
+    assert_eq!(dead_letters(&service, 1)[0].0, Reason::PROPERTIES_TOO_BIG);
+    wait_for_device_details(&service, "DEV-1", "proxy_buffer_size");
+}
+
+#[test]
+fn stopped_library_is_named_until_it_continues_or_is_reset() {
+    let mut service = start("");
+    for is_reset in [false, true] {
+        assert_eq!(call(&service, "POST stopped", &[], "incarnation 9\u{1b}[2J").status, 204);
+        kill_and_restart(&mut service);
+        assert_eq!(get_next_message(&service).status, 204);
+        service.wait_until_problem("the library has stopped at 1 device (DEV-1)");
+        wait_for_device_details(&service, "DEV-1", "incarnation 9\\u{1b}[2J");
+
+        if is_reset {
+            succeeds(&service, "devices reset DEV-1 --yes", "");
+        } else {
+            assert_eq!(call(&service, "DELETE stopped", &[], "").status, 204);
+        }
+        kill_and_restart(&mut service);
+        assert_eq!(service.problems(), "");
+    }
+}
