@@ -9,7 +9,7 @@ from mqe_device import Device, Message
 addresses, device_id, path = sys.argv[1:]
 db = sqlite3.connect(path)
 db.execute("CREATE TABLE IF NOT EXISTS ledger (body TEXT, shop TEXT)")
-device = Device(addresses, device_id, db, token=os.environ["MQE_TOKEN"])
+device = Device(addresses, device_id, db, token=os.environ["MQE_TOKEN"], proxy=os.getenv("MQE_PROXY"))
 
 
 def handle(message: Message) -> None:

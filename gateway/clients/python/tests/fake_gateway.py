@@ -3,6 +3,7 @@
 import hashlib
 import json
 import sqlite3
+import sys
 import threading
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -25,7 +26,17 @@ class Stall(bytes):
 
 
 def response(status, headers=(), body=b"", **fields):
-    body = json.dumps(fields).encode() if fields else body
+    """Returns a response of the gateway. Without a body of its own, an error has JSON."""
+    if status >= 400 and not body:
+        fields = {"error": "no", **fields}
+    if fields:
+        body = json.dumps(fields).encode()
+        headers = {"Content-Type": "application/json", **dict(headers)}
+    return page(status, {"Mq-Gateway": 1, **dict(headers)}, body)
+
+
+def page(status, headers=(("Content-Type", "text/html"),), body=b"<html>Not now</html>"):
+    """Returns a response of a proxy."""
     lines = [f"HTTP/1.1 {status} -", *(f"{name}: {value}" for name, value in dict(headers).items())]
     return "\r\n".join([*lines, f"Content-Length: {len(body)}", "", ""]).encode() + body
 
@@ -42,11 +53,16 @@ class FakeGateway(ThreadingHTTPServer):
         # For the next downloads, the number of bytes after which the connection closes, or None.
         self.cuts = []
         self.served = 0
+        self.is_older = False
         self.put_bytes_max = 2**30
         self.puts = {}
         self.requests = []
         # For a part of the request line, the overrides of the next requests. None leaves one unchanged.
         self.overrides = {}
+
+    def handle_error(self, request, client_address):
+        if not isinstance(sys.exc_info()[1], ConnectionError):
+            super().handle_error(request, client_address)
 
     def add(self, uid, headers=()):
         standard = {"Mq-Uid": uid, "Mq-Queue": "ORDERS", "Mq-Reply-To": "BACK@QM1", "ETag": '"7"'}
@@ -81,7 +97,7 @@ class FakeGateway(ThreadingHTTPServer):
 
     def perform(self, line, headers, body):
         if line.startswith("HEAD"):
-            return response(200)
+            return response(200, {"Content-Type": "application/json"})
         if "/incarnations" in line:
             self.counter += 1
             return response(201, incarnation=self.counter)
@@ -91,6 +107,8 @@ class FakeGateway(ThreadingHTTPServer):
             lowest = -1 if overtaken is None else overtaken.get("Mq-Priority", 0)
             eligible = [message for message in self.messages if message.get("Mq-Priority", 0) > lowest]
             return self.deliver(eligible[0], headers) if eligible else response(204)
+        if line.endswith(("/failed", "/stopped")):
+            return response(404 if self.is_older else 204)
         if line.endswith("/body"):
             uid = line.split("/")[-2]
             if uid in self.cancelled:
@@ -123,8 +141,9 @@ class Handler(BaseHTTPRequestHandler):
             data = self.server.perform(line, self.headers, body)
         if override in (LOSE_REQUEST, LOSE_RESPONSE):
             return
-        self.wfile.write(override or data)
-        self.close_connection = isinstance(override or data, Cut)
+        sent = override or data
+        self.wfile.write(sent.replace(b"Mq-Gateway: 1\r\n", b"") if self.server.is_older else sent)
+        self.close_connection = isinstance(sent, Cut)
         if isinstance(override, Stall):
             self.rfile.read()
 

@@ -4,7 +4,7 @@ import sqlite3
 
 from fake_gateway import LOSE_REQUEST, TIMEOUT, Cut, DeviceTest, response
 
-from mqe_device import Reject, Release, TransactionError
+from mqe_device import Reject, Release
 
 
 class ReceivingTest(DeviceTest):
@@ -65,15 +65,6 @@ class ReceivingTest(DeviceTest):
             self.device.receive(decline, TIMEOUT)
             self.assertEqual(self.gateway.requests[-1][0], "POST /v1/devices/TILL%3A1/messages" + path)
             self.assertEqual((self.ledger(), self.gateway.bodies()), ([], []))
-
-    def test_handler_must_not_commit(self):
-        def commit(message):
-            self.db.commit()
-            self.record(message)
-
-        self.gateway.add("a")
-        self.assertRaises(TransactionError, self.device.receive, commit, TIMEOUT)
-        self.assertEqual((self.ledger(), len(self.gateway.messages)), ([], 1))
 
     def test_response_cut_anywhere_is_not_handled(self):
         self.gateway.add("a", {"Mq-Properties": "shop=S%C3%BCd+1&empty="})

@@ -4,6 +4,7 @@ from ._device import Device
 from ._errors import (
     AccessDeniedError,
     DeviceError,
+    InUseError,
     InvalidInputError,
     MovedError,
     Reject,
@@ -11,6 +12,7 @@ from ._errors import (
     RestoredDatabaseError,
     StorageError,
     TransactionError,
+    Wait,
 )
 from ._messages import Message, Put
 
@@ -18,6 +20,7 @@ __all__ = [
     "AccessDeniedError",
     "Device",
     "DeviceError",
+    "InUseError",
     "InvalidInputError",
     "Message",
     "MovedError",
@@ -27,4 +30,5 @@ __all__ = [
     "RestoredDatabaseError",
     "StorageError",
     "TransactionError",
+    "Wait",
 ]

@@ -8,7 +8,8 @@ import os
 import sqlite3
 import ssl
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import quote
@@ -20,13 +21,19 @@ from ._errors import (
     Reject,
     Release,
     RestoredDatabaseError,
+    StorageError,
+    TransactionError,
+    Wait,
     check_number,
 )
-from ._exchange import Unavailable
+from ._exchange import ForeignPage, Unavailable
+from ._handler import Authorizer, call_handler, check_handler
 from ._inbox import Delivery, Inbox
 from ._link import Backoff, Link
+from ._lock import DatabaseLock
 from ._messages import BINARY, TEXT, Message, Put, check_address, encode, put_headers
-from ._store import Store
+from ._storage_errors import database_outages, is_temporary
+from ._store import State, Store
 
 BACKOFF_FIRST_SECONDS = 0.1
 # The number of puts between two polls, so that a long outbox does not hold up receiving.
@@ -56,8 +63,11 @@ class Device:
     Long messages are downloaded into `download_directory`, by default beside the database. With `body_files`,
     every message has a `path`. With `overtaking`, messages of a higher priority are handled during downloads.
 
-    Only one object per database may call `run`, `receive` and `flush`. Other threads and processes can send
-    through a `Device` with their own connection.
+    `proxy` is the URL of a forward proxy. If the connection has an `authorizer`, pass that too, because the
+    library sets its own during a handler.
+
+    Only one process at a time may call `run`, `receive` and `flush` on a database. Other threads and
+    processes can send through a `Device` with their own connection.
     """
 
     def __init__(
@@ -73,13 +83,16 @@ class Device:
         download_directory: str | os.PathLike[str] | None = None,
         body_files: bool = False,
         overtaking: bool = False,
+        proxy: str | None = None,
+        authorizer: Authorizer | None = None,
     ) -> None:
         if not isinstance(db, sqlite3.Connection):
             raise InvalidInputError("db must be a connection, as returned by sqlite3.connect")
         self._poll_seconds = check_number("poll_seconds", poll_seconds, 1, 30)
         check_number("backoff_seconds_max", backoff_seconds_max, 1, 86_400)
-        self._link = Link(addresses, device_id, token, tls)
-        self._store = Store(db, device_id)
+        self._link = Link(addresses, device_id, token, tls, proxy)
+        self._store = Store(db, device_id, authorizer)
+        self._lock = DatabaseLock(self._store.file())
         self._sending = Backoff(BACKOFF_FIRST_SECONDS, backoff_seconds_max)
         self._receiving = Backoff(BACKOFF_FIRST_SECONDS, backoff_seconds_max)
         if download_directory is None and (file := self._store.file()):
@@ -87,6 +100,8 @@ class Device:
         directory = Directory(None if download_directory is None else Path(download_directory).absolute())
         self._inbox = Inbox(self._link, directory, self._is_new, body_files=body_files, overtaking=overtaking)
         self._settlement: _Settlement | None = None
+        # The message to handle again. Polling for it would count towards the delivery limit.
+        self._held: Delivery | None = None
         # Only the last uid can be unconfirmed. Urgent messages could displace it before it is repeated.
         if overtaking and (uid := self._store.last_handled()):
             self._settlement = _Settlement("DELETE", _message_path(uid))
@@ -96,6 +111,7 @@ class Device:
         # The last put that may have reached the gateway, which is unknown until the first checkpoint.
         self._attempted_put: int | None = None
         self._conflicting_put: int | None = None
+        self._stops = 0
 
     def send(
         self,
@@ -160,41 +176,47 @@ class Device:
         """Pass the next message to `handler`, and send the outbox before and afterwards.
 
         The handler runs in a transaction, which it must not end. An exception rolls it back and, unless it is
-        `Reject` or `Release`, propagates and leaves the message unconfirmed.
+        `Reject`, `Release` or `Wait`, propagates and leaves the message unconfirmed. If the database or
+        disk is full or busy, the handler is called again later instead.
 
         Returns False if no message arrived within `timeout` seconds. A request in progress can take longer.
         An unfinished download continues in the next call.
         """
-        self._check_usable()
+        check_handler(handler)
         deadline = _deadline(timeout)
-        # A confirmation from an earlier call would otherwise use up a short timeout.
-        self._settle()
-        while not self._inbox.is_stopped:
-            self._send_some()
-            delivery = self._poll(deadline)
-            is_new = delivery is not None and self._handle(handler, delivery)
+        with self._operation():
+            # A confirmation from an earlier call would otherwise use up a short timeout.
             self._settle()
-            if is_new:
+            while not self._inbox.is_stopped:
                 self._send_some()
-                return True
-            # A new message may wait behind a repeated or expired one, so poll again after the deadline.
-            if delivery is None and time.monotonic() >= deadline:
-                return False
-            self._pause(min(self._receiving.remaining(), self._until_next_put()), deadline)
-        return False
+                delivery = self._poll(deadline)
+                is_new = delivery is not None and self._handle(handler, delivery)
+                self._settle()
+                if is_new:
+                    self._send_some()
+                    return True
+                # A new message may wait behind a repeated or expired one, so poll again after the deadline.
+                if delivery is None and time.monotonic() >= deadline:
+                    return False
+                self._pause(min(self._receiving.remaining(), self._until_next_put()), deadline)
+            return False
 
     def flush(self, timeout: float | None = None) -> bool:
-        """Send the outbox without receiving. Returns False if puts still wait after `timeout` seconds."""
-        self._check_usable()
+        """Send the outbox without receiving. Returns False if puts still wait after `timeout` seconds.
+
+        `stop` ends a call in progress. A later call still sends, so that a program can flush before it exits.
+        """
         deadline = _deadline(timeout)
-        while True:
-            self._settle()
-            self._send_some()
-            if not self._store.next_put_id():
-                return True
-            if time.monotonic() >= deadline:
-                return False
-            self._pause(self._sending.remaining(), deadline)
+        with self._operation():
+            stops = self._stops
+            while True:
+                self._settle()
+                self._send_some()
+                if self._until_next_put() == math.inf:
+                    return True
+                if self._stops != stops or time.monotonic() >= deadline:
+                    return False
+                self._pause(self._sending.remaining(), deadline)
 
     def pending(self) -> list[Put]:
         """Return the puts that wait in the outbox, oldest first."""
@@ -208,6 +230,16 @@ class Device:
         """Delete a refused put. Like `send`, this is part of the application's transaction."""
         self._store.remove_refused(put)
 
+    def resend(self, put: Put, queue: str | None = None) -> None:
+        """Move a refused put to the end of the outbox, optionally for another queue. Safe to repeat."""
+        if queue is not None and put.is_result:
+            raise InvalidInputError("a result has no queue")
+        self._store.resend(put, put.destination if queue is None else check_address(queue))
+
+    def set_token(self, token: str | None) -> None:
+        """Use another token from the next request on. Safe in any thread and in a handler."""
+        self._link.set_token(token)
+
     def accept_restore(self, *, resend: bool) -> None:
         """Continue after `RestoredDatabaseError`, once no other copy of the database is in use.
 
@@ -220,11 +252,13 @@ class Device:
 
     def stop(self) -> None:
         """Make `run` and `receive` return, now and in future. Safe in any thread and in a signal handler."""
+        self._stops += 1
         self._inbox.stop()
         self._link.interrupt()
 
     def close(self) -> None:
-        """Close the connections to the gateway. The database stays open, and the next call reconnects."""
+        """Close the connections to the gateway, and let another process receive. The next call reconnects."""
+        self._lock.release()
         self._inbox.close()
         self._link.close()
 
@@ -239,13 +273,31 @@ class Device:
             raise InvalidInputError("the message asks for no result; check Message.wants_result first")
         self._store.add(message.message_id, {"Content-Type": TEXT}, encode(result), is_result=True)
 
-    def _check_usable(self) -> None:
+    @contextmanager
+    def _operation(self) -> Iterator[None]:
+        """Enclose a call that uses the network."""
         # An open transaction could contain puts that the application then rolls back.
         self._store.check_no_transaction()
-        evidence = self._store.state().restored
-        if evidence is not None:
-            raise RestoredDatabaseError(evidence)
+        with self._lock.use() as has_changed_hands:
+            if has_changed_hands:
+                self._is_checked = False
+                self._attempted_put = None
+            try:
+                # If the database is busy now, the checkpoint finds the evidence.
+                with suppress(Unavailable), database_outages():
+                    self._state()
+                yield
+            except RestoredDatabaseError as error:
+                self._link.notify("/stopped", error.args[0])
+                raise
 
+    def _state(self) -> State:
+        state = self._store.state()
+        if state.restored is not None:
+            raise RestoredDatabaseError(state.restored)
+        return state
+
+    @database_outages()
     def _checkpoint(self) -> None:
         """Advance the gateway's counter of incarnations, and compare it with the database's.
 
@@ -253,7 +305,7 @@ class Device:
         new put. A copy from before that commit then has an old counter, even if it never sends anything.
         """
         last_put = self._store.last_put_id()
-        counter = self._store.state().counter
+        counter = self._state().counter
         # Connect first, because every recorded request that gets no response weakens the comparison.
         self._link.connect()
         self._store.begin_reservation(time.time())
@@ -261,6 +313,10 @@ class Device:
             response = self._link.request("POST", "/incarnations")
         except DeviceError:
             self._store.cancel_reservation()
+            raise
+        except ForeignPage as page:
+            if not page.may_have_arrived:
+                self._store.cancel_reservation()
             raise
         number = response.field("incarnation")
         if response.status != 201 or not isinstance(number, int):
@@ -272,12 +328,22 @@ class Device:
             _log.warning("the gateway has lost part of this device's history; it may repeat messages")
         if self._attempted_put is None:
             self._attempted_put = self._store.next_put_id()
+        if self._store.has_unreported_acceptance():
+            response = self._link.request("DELETE", "/stopped")
+            # An older gateway has no such report.
+            if response.status not in (204, 404):
+                raise response.unavailable()
+            self._store.finish_acceptance()
         self._is_checked = True
         self._checked_put = last_put
 
     def _poll(self, deadline: float) -> Delivery | None:
         if self._settlement is not None or self._receiving.remaining() > 0 or self._inbox.is_stopped:
             return None
+        held = self._held
+        self._held = None
+        if held is not None and self._inbox.has_body(held):
+            return held
         try:
             if not self._is_checked:
                 self._checkpoint()
@@ -291,10 +357,12 @@ class Device:
         return delivery
 
     def _is_new(self, message: Message) -> bool:
-        return message.expiry != 0 and not self._store.is_handled(message.uid)
+        with suppress(Unavailable), database_outages():
+            return message.expiry != 0 and not self._store.is_handled(message.uid)
+        return message.expiry != 0
 
     def _handle(self, handler: Callable[[Message], object], delivery: Delivery) -> bool:
-        """Decide how to settle a message, and return whether the handler was called."""
+        """Decide how to settle a message, and return whether the handler has decided that."""
         message = delivery.message
         path = _message_path(message.uid)
         condition = {"If-Match": delivery.etag}
@@ -302,7 +370,7 @@ class Device:
         try:
             if self._store.is_handled(message.uid):
                 self._settlement = _Settlement("DELETE", path)
-            elif message.expiry == 0:
+            elif delivery.has_expired():
                 # The gateway repeats an expired message only because the device might have stored it.
                 self._settlement = _Settlement("POST", f"{path}/release", condition)
             elif delivery.is_corrupt:
@@ -310,7 +378,7 @@ class Device:
             else:
                 is_called = True
                 with self._store.handling(message.uid):
-                    handler(message)
+                    call_handler(handler, self._inbox.with_file(delivery))
                 self._settlement = _Settlement("DELETE", path)
                 self._is_checked = False
         except Reject as rejection:
@@ -320,8 +388,27 @@ class Device:
             self._settlement = _Settlement("POST", f"{path}/release{query}", condition)
             # Keep the file for the next delivery.
             return True
+        except Wait as wait:
+            self._hold(delivery)
+            self._receiving.wait(wait.seconds)
+            return False
+        except Exception as error:
+            if is_temporary(error):
+                self._hold(delivery)
+                _postpone(self._receiving, "store a message", Unavailable(f"{type(error).__name__}: {error}"))
+                return False
+            if isinstance(error, (TransactionError, StorageError)):
+                # The program is at fault, and not the message.
+                self._hold(delivery)
+            else:
+                self._link.notify(f"{path}/failed")
+            raise
         self._inbox.discard(delivery.digest)
         return is_called
+
+    def _hold(self, delivery: Delivery) -> None:
+        self._held = delivery
+        self._link.abort()
 
     def _settle(self) -> None:
         settlement = self._settlement
@@ -341,20 +428,29 @@ class Device:
 
     def _send_some(self) -> None:
         for _ in range(PUTS_PER_TURN):
-            put = None if self._sending.remaining() > 0 else self._store.next_put()
-            if put is None:
+            if self._until_next_put() > 0:
                 return
             try:
-                if not self._is_checked or put.id > self._checked_put:
-                    self._checkpoint()
-                refusal = self._send_result(put) if put.is_result else self._send_message(put)
+                self._send_next()
             except Unavailable as error:
-                _postpone(self._sending, f"send to {put.destination}", error)
+                _postpone(self._sending, "send", error)
                 return
-            self._store.finish(put, refusal)
             self._sending.reset()
-            if refusal is not None:
-                _log.error("put %d to %s is kept as refused: %s", put.id, put.destination, refusal)
+
+    @database_outages()
+    def _send_next(self) -> None:
+        put = self._store.next_put()
+        if put is None:
+            return
+        if not self._is_checked or put.id > self._checked_put:
+            self._checkpoint()
+        try:
+            refusal = self._send_result(put) if put.is_result else self._send_message(put)
+        except Unavailable as error:
+            raise Unavailable(f"{put.destination}: {error}", error.retry_after) from error
+        self._store.finish(put, refusal)
+        if refusal is not None:
+            _log.error("put %d to %s is kept as refused: %s", put.id, put.destination, refusal)
 
     def _send_message(self, put: Put) -> str | None:
         """Return the reason if the put is refused for good."""
@@ -397,7 +493,10 @@ class Device:
         raise response.unavailable()
 
     def _until_next_put(self) -> float:
-        return self._sending.remaining() if self._store.next_put_id() else math.inf
+        with suppress(Unavailable), database_outages():
+            if not self._store.next_put_id():
+                return math.inf
+        return self._sending.remaining()
 
     def _pause(self, seconds: float, deadline: float) -> None:
         seconds = min(seconds, PAUSE_SECONDS_MAX, deadline - time.monotonic())

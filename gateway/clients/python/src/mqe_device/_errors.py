@@ -12,7 +12,11 @@ class InvalidInputError(DeviceError, ValueError):
 
 
 class TransactionError(DeviceError):
-    """The application has left a transaction open, or has ended the one of a handler."""
+    """The application has left a transaction open, or a handler's work would not commit as a whole."""
+
+
+class InUseError(DeviceError):
+    """Another process or thread receives or flushes on the same database."""
 
 
 class AccessDeniedError(DeviceError):
@@ -56,6 +60,17 @@ class Release(Exception):
     def __init__(self, delay: int = 0) -> None:
         super().__init__(delay)
         self.delay = check_number("the delay", delay, 0, 2**32 - 1)
+
+
+class Wait(Exception):
+    """Raised by a handler to roll back its work and be called again after `seconds`.
+
+    Later messages wait too, and the attempt does not count towards the gateway's delivery limit.
+    """
+
+    def __init__(self, seconds: int = 1) -> None:
+        super().__init__(seconds)
+        self.seconds = check_number("the time", seconds, 1, 86_400)
 
 
 def check_number(what: str, value: int, low: int, high: int) -> int:

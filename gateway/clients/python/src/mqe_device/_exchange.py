@@ -7,6 +7,8 @@ import re
 import selectors
 import socket
 import ssl
+import struct
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
@@ -32,6 +34,16 @@ class Unavailable(Exception):
     def __init__(self, text: str, retry_after: float = 0) -> None:
         super().__init__(text)
         self.retry_after = retry_after
+
+
+class ForeignPage(Unavailable):
+    """A proxy or portal has responded in the gateway's place."""
+
+    def __init__(self, response: Response) -> None:
+        retry_after = response.unavailable().retry_after
+        super().__init__(f"HTTP {response.status} from a proxy, or a node that is not active", retry_after)
+        # A proxy's 5xx can follow a request that it has passed on.
+        self.may_have_arrived = response.status >= 500
 
 
 class Stream:
@@ -70,6 +82,17 @@ class Response:
         with suppress(ValueError, AttributeError):
             return json.loads(self.body).get(name)
         return None
+
+    def is_json(self) -> bool:
+        return self.headers.get("content-type", "").startswith("application/json")
+
+    def resembles_gateway(self) -> bool:
+        """Judge by its form, for a gateway up to version 0.1.14, which does not mark its responses."""
+        if self.status >= 400:
+            return self.is_json() and isinstance(self.field("error"), str)
+        if self.status in (201, 204):
+            return self.is_json() or "content-type" not in self.headers
+        return "mq-uid" in self.headers
 
     def describe(self) -> str:
         error = self.field("error")
@@ -127,6 +150,13 @@ def interrupt(sock: socket.socket | None) -> None:
         # The method of SSLSocket would also remove the TLS state that the other thread is using.
         with suppress(OSError):
             socket.socket.shutdown(sock, socket.SHUT_RDWR)
+
+
+def reset_on_close(sock: socket.socket | None) -> None:
+    if sock is not None:
+        linger = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
+        with suppress(OSError):
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
 
 
 def _continue(connection: HTTPConnection, sock: socket.socket, body: bytes) -> Response:

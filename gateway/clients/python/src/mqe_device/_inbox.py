@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from urllib.parse import quote
 
 from ._directory import DIGEST, FILES_MAX, SHORT, Directory
@@ -15,6 +16,9 @@ from ._messages import FileMessage, Message, parse_message
 
 # The first mismatch can come from a power cut. The later ones are of bodies fetched from their start.
 MISMATCHES_MAX = 3
+
+# A proxy refuses a response with long headers.
+_SEPARATE_PROPERTIES = {"Prefer": "mq-separate-properties"}
 
 _log = logging.getLogger("mqe_device")
 
@@ -27,6 +31,11 @@ class Delivery:
     etag: str
     digest: str
     is_corrupt: bool
+    received: float = field(default_factory=time.monotonic)
+
+    def has_expired(self) -> bool:
+        expiry = self.message.expiry
+        return expiry is not None and time.monotonic() >= self.received + expiry
 
 
 class Inbox:
@@ -67,6 +76,19 @@ class Inbox:
         self._is_overtaking_due = self._overtaking
         return delivery
 
+    def with_file(self, delivery: Delivery) -> Message:
+        """Return the message for a handler. With `body_files`, this writes the file of a short one."""
+        if not self._body_files or delivery.digest != SHORT:
+            return delivery.message
+        self._directory.remove(SHORT)
+        self._directory.append(SHORT, [delivery.message.body])
+        return FileMessage(delivery.message, self._directory.file(SHORT))
+
+    def has_body(self, delivery: Delivery) -> bool:
+        """Return False if a handler has moved the file of a download."""
+        is_in_file = self._body_files and delivery.digest != SHORT
+        return not is_in_file or delivery.digest in self._directory.sizes()
+
     def discard(self, digest: str) -> None:
         """Delete a body, unless an unfinished download has the same one."""
         if digest not in self._unfinished.values():
@@ -98,7 +120,9 @@ class Inbox:
 
     def _poll_urgent(self) -> Delivery | None:
         uid = next(reversed(self._unfinished))
-        response = self._link.request("GET", f"/messages/next?wait=0&overtake={quote(uid, safe='')}")
+        response = self._get(f"/messages/next?wait=0&overtake={quote(uid, safe='')}", "")
+        if response is None:
+            return None
         if response.stream is not None and response.headers.get("mq-uid") in self._unfinished:
             self._link.release(response.stream)
             return None
@@ -124,7 +148,7 @@ class Inbox:
         size = self._directory.sizes().get(digest, 0)
         # Repeat the last byte, because the range after a complete file would be refused.
         headers = {"Range": f"bytes={size - 1}-", "If-Range": f'"{digest}"'} if size else {}
-        response = self._link.request("GET", path, headers)
+        response = self._link.request("GET", path, {**headers, **_SEPARATE_PROPERTIES})
         if size and response.status in (412, 416):
             self._directory.remove(digest)
             return None
@@ -141,23 +165,23 @@ class Inbox:
             earlier = self._unfinished.pop(response.headers["mq-uid"], digest)
             if earlier != digest:
                 self.discard(earlier)
+            if "mq-properties-length" in response.headers:
+                response = self._with_properties(response)
             message = parse_message(response.headers, response.body)
-            if not self._needs_body(message):
+            if stream is None or not self._needs_body(message):
                 return _delivery(response.headers, digest, message)
-            if stream is None:
-                return _delivery(response.headers, SHORT, self._with_short_file(message))
             self._start(response, stream, digest, requested)
             return None
         finally:
             if stream is not None and (self._download is None or self._download.stream is not stream):
                 self._link.release(stream)
 
-    def _with_short_file(self, message: Message) -> Message:
-        if not self._body_files:
-            return message
-        self._directory.remove(SHORT)
-        self._directory.append(SHORT, [message.body])
-        return FileMessage(message, self._directory.file(SHORT))
+    def _with_properties(self, response: Response) -> Response:
+        uid = quote(response.headers["mq-uid"], safe="")
+        properties = self._link.request("GET", f"/messages/{uid}/properties")
+        if properties.status != 200 or str(len(properties.body)) != response.headers["mq-properties-length"]:
+            raise properties.unavailable()
+        return replace(response, headers={**response.headers, "mq-properties": properties.body.decode()})
 
     def _start(self, response: Response, stream: Stream, digest: str, requested: str) -> None:
         self.close()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import random
 import re
 import ssl
@@ -9,10 +10,19 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPSConnection
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
-from ._errors import AccessDeniedError, InvalidInputError, MovedError
-from ._exchange import Response, Stream, Unavailable, exchange, interrupt, is_readable
+from ._errors import AccessDeniedError, DeviceError, InvalidInputError, MovedError
+from ._exchange import (
+    ForeignPage,
+    Response,
+    Stream,
+    Unavailable,
+    exchange,
+    interrupt,
+    is_readable,
+    reset_on_close,
+)
 from ._messages import check_text
 
 CONNECT_SECONDS = 10.0
@@ -41,6 +51,9 @@ class Backoff:
         self._due = time.monotonic() + retry_after + random.uniform(self._delay / 2, self._delay)
         self._delay = min(self._delay * 2, self._longest)
 
+    def wait(self, seconds: float) -> None:
+        self._due = time.monotonic() + seconds
+
     def reset(self) -> None:
         self._delay = self._first
 
@@ -49,7 +62,12 @@ class Link:
     """Sends a device's requests. http.client follows no redirects and ignores proxy variables."""
 
     def __init__(
-        self, addresses: str | Sequence[str], device_id: str, token: str | None, tls: ssl.SSLContext | None
+        self,
+        addresses: str | Sequence[str],
+        device_id: str,
+        token: str | None,
+        tls: ssl.SSLContext | None,
+        proxy: str | None,
     ) -> None:
         listed = addresses.split(",") if isinstance(addresses, str) else addresses
         self._addresses = [_check_url(address.strip()) for address in listed]
@@ -61,14 +79,20 @@ class Link:
         self._tls = ssl.create_default_context() if tls is None and all(is_secure) else tls
         check_text(device_id, _DEVICE_ID, "a device id of 1 to 48 letters, digits and ._%:-")
         self._device_path = "/v1/devices/" + quote(device_id, safe="")
-        if token and not re.fullmatch(r"[!-~]([ -~]*[!-~])?", token):
-            raise InvalidInputError("the token must be printable ASCII, without a line end or outer spaces")
-        self._credentials = {"Authorization": f"Bearer {token}"} if token else {}
+        self.set_token(token)
+        self._proxy, self._proxy_headers = _parse_proxy(proxy) if proxy else (None, {})
+        # Whether the current node marks its responses.
+        self._is_marked = False
         self._connection: HTTPConnection | None = None
         # The connection of the latest stream from the current node.
         self._lent: HTTPConnection | None = None
         self._was_unavailable = False
         self._misdirections = dict.fromkeys(self._addresses, 0)
+
+    def set_token(self, token: str | None) -> None:
+        if token and not re.fullmatch(r"[!-~]([ -~]*[!-~])?", token):
+            raise InvalidInputError("the token must be printable ASCII, without a line end or outer spaces")
+        self._credentials = {"Authorization": f"Bearer {token}"} if token else {}
 
     def connect(self) -> HTTPConnection:
         """Return a connection to an active node, trying each address at most once."""
@@ -93,13 +117,17 @@ class Link:
         """Send one request, and raise for the statuses that mean the same for every request."""
         connection = self.connect()
         address = self._addresses[0]
-        target = urlsplit(address).path + self._device_path + path
         headers = {**self._credentials, **(headers or {})}
         try:
-            response = exchange(connection, method, target, headers, body, RESPONSE_SECONDS)
+            response = self._exchange(connection, method, self._device_path + path, headers, body)
         except Unavailable:
             self.close()
             raise
+        if not ("mq-gateway" in response.headers if self._is_marked else response.resembles_gateway()):
+            if response.stream is not None:
+                response.stream.close()
+            self._leave_node()
+            raise ForeignPage(response)
         if response.stream is not None:
             # Other requests open a second connection until the stream is released.
             self._connection = None
@@ -121,6 +149,17 @@ class Link:
                 "check its id and its token or certificate, and that it is enrolled and enabled"
             )
         return response
+
+    def notify(self, path: str, text: str = "") -> None:
+        """Send a report that may be lost, and that an older gateway does not know."""
+        with suppress(Unavailable, DeviceError):
+            self.request("POST", path, None, text.encode())
+
+    def abort(self) -> None:
+        """Reset the connection. A close would count as a failed delivery of its last message."""
+        if self._connection is not None:
+            reset_on_close(self._connection.sock)
+        self.close()
 
     def release(self, stream: Stream) -> None:
         """Close a stream, and reuse its connection if possible."""
@@ -147,20 +186,45 @@ class Link:
         self._addresses.append(self._addresses.pop(0))
 
     def _open(self, address: str) -> HTTPConnection:
-        url = urlsplit(address)
+        host = urlsplit(address).netloc
         if self._tls is None:
-            connection = HTTPConnection(url.netloc, timeout=CONNECT_SECONDS)
+            connection = HTTPConnection(self._proxy or host, timeout=CONNECT_SECONDS)
         else:
-            connection = HTTPSConnection(url.netloc, timeout=CONNECT_SECONDS, context=self._tls)
+            connection = HTTPSConnection(self._proxy or host, timeout=CONNECT_SECONDS, context=self._tls)
+            if self._proxy:
+                connection.set_tunnel(host, headers=self._proxy_headers)
         try:
             # A request without an effect finds a standby or frozen node before an outcome can be in doubt.
-            response = exchange(connection, "HEAD", url.path + "/v1/openapi.json", {}, b"", CONNECT_SECONDS)
-            if response.status >= 500:
-                raise response.unavailable()
+            response = self._exchange(connection, "HEAD", "/v1/openapi.json", {}, b"")
+            if response.status != 200 or not response.is_json():
+                raise ForeignPage(response)
         except Unavailable:
             connection.close()
             raise
+        self._is_marked = "mq-gateway" in response.headers
         return connection
+
+    def _exchange(
+        self, connection: HTTPConnection, method: str, path: str, headers: Mapping[str, str], body: bytes
+    ) -> Response:
+        prefix = urlsplit(self._addresses[0]).path
+        if self._proxy and self._tls is None:
+            prefix = self._addresses[0]
+            headers = {**headers, **self._proxy_headers}
+        timeout = CONNECT_SECONDS if method == "HEAD" else RESPONSE_SECONDS
+        return exchange(connection, method, prefix + path, headers, body, timeout)
+
+
+def _parse_proxy(proxy: str) -> tuple[str, dict[str, str]]:
+    """Return a forward proxy's host and port, and the header with any credentials."""
+    with suppress(ValueError):
+        url = urlsplit(proxy)
+        credentials, _, host = url.netloc.rpartition("@")
+        is_plain = url.scheme == "http" and url.path in ("", "/") and not url.query and not url.fragment
+        if is_plain and url.port and _URL.fullmatch(f"http://{host}"):
+            encoded = base64.b64encode(unquote(credentials).encode()).decode()
+            return host, {"Proxy-Authorization": f"Basic {encoded}"} if credentials else {}
+    raise InvalidInputError("the proxy must be a URL such as http://USER:PASSWORD@proxy.example.com:3128")
 
 
 def _check_url(address: str) -> str:

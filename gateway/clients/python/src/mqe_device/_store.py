@@ -10,12 +10,16 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from ._errors import InvalidInputError, RestoredDatabaseError, TransactionError
+from ._handler import Authorizer, keep_transaction_open
 from ._messages import Put
 
 # The last uid is not enough: after `devices reset`, other messages can overtake an unconfirmed one.
 UIDS_KEPT = 1_000
 # How long a request whose response was lost may still reach the gateway.
 REQUEST_LIFETIME_SECONDS = 300
+# The levels of PRAGMA synchronous.
+_FULL = 2
+_EXTRA = 3
 
 _TABLES = (
     # `counter` is the last number from POST /incarnations, and `restored` the evidence of a restore.
@@ -39,11 +43,10 @@ class State:
 
 
 class Store:
-    def __init__(self, db: sqlite3.Connection, device_id: str) -> None:
+    def __init__(self, db: sqlite3.Connection, device_id: str, authorizer: Authorizer | None) -> None:
         self._db = db
-        # A commit that a power failure undoes would lose a confirmed message.
-        if self._execute("PRAGMA synchronous").fetchone()[0] < 2:
-            raise InvalidInputError("the connection's commits are not durable; set PRAGMA synchronous = FULL")
+        self._authorizer = authorizer
+        self._make_durable()
         with self.transaction():
             for table in _TABLES:
                 self._execute(f"CREATE TABLE IF NOT EXISTS {table}")
@@ -54,6 +57,8 @@ class Store:
             raise InvalidInputError(f"the database belongs to the device {owner}; give {device_id} its own")
 
     def check_no_transaction(self) -> None:
+        if getattr(self._db, "autocommit", None) is False:
+            raise TransactionError("with autocommit=False a transaction is always open; omit that argument")
         if self._db.in_transaction:
             raise TransactionError("the connection has an open transaction; commit it or roll it back first")
 
@@ -72,16 +77,8 @@ class Store:
     def handling(self, uid: str) -> Iterator[None]:
         """Commit the enclosed work together with the uid."""
         with self.transaction():
-            # The savepoint disappears if the handler commits, even if it then starts another transaction.
-            self._execute("SAVEPOINT mqe_handler")
-            yield
-            try:
-                self._execute("RELEASE mqe_handler")
-            except sqlite3.OperationalError as error:
-                raise TransactionError(
-                    "the handler ended its transaction, so its work can be repeated; "
-                    "do not use commit, rollback, executescript or `with connection` in a handler"
-                ) from error
+            with keep_transaction_open(self._db, self._authorizer):
+                yield
             row = self._execute("INSERT INTO mqe_handled (uid) VALUES (?)", uid).lastrowid
             self._execute("DELETE FROM mqe_handled WHERE id <= ? - ?", row, UIDS_KEPT)
 
@@ -136,6 +133,23 @@ class Store:
     def remove_refused(self, put: Put) -> None:
         self._execute("DELETE FROM mqe_outbox WHERE id = ? AND refusal IS NOT NULL", put.id)
 
+    def resend(self, put: Put, destination: str) -> None:
+        """Move a refused put to the end of the outbox."""
+        statement = """INSERT INTO mqe_outbox (is_result, destination, headers, body)
+            SELECT is_result, ?, headers, body FROM mqe_outbox WHERE id = ? AND refusal IS NOT NULL"""
+        # A savepoint makes the two statements atomic also outside a transaction.
+        self._execute("SAVEPOINT mqe_resend")
+        try:
+            self._execute(statement, destination, put.id)
+            self.remove_refused(put)
+        except BaseException:
+            if self._db.in_transaction:
+                self._execute("ROLLBACK TO mqe_resend")
+            raise
+        finally:
+            if self._db.in_transaction:
+                self._execute("RELEASE mqe_resend")
+
     def begin_reservation(self, now: float) -> None:
         with self.transaction():
             self._execute("INSERT INTO mqe_reservations (time) VALUES (?)", now)
@@ -176,9 +190,33 @@ class Store:
         with self.transaction():
             self._execute("UPDATE mqe_state SET counter = NULL, incarnation = NULL, restored = NULL")
             self._execute("DELETE FROM mqe_reservations")
+            self._execute("CREATE TABLE IF NOT EXISTS mqe_accepted (id INTEGER PRIMARY KEY)")
+            self._execute("INSERT INTO mqe_accepted DEFAULT VALUES")
             if not resend:
                 refusal = "set aside after a restore; it may have been sent before"
                 self._execute("UPDATE mqe_outbox SET refusal = ? WHERE refusal IS NULL", refusal)
+
+    def has_unreported_acceptance(self) -> bool:
+        """Return whether the gateway has yet to learn of `accept_restore`."""
+        return self._exists("sqlite_master WHERE name = 'mqe_accepted'") and self._exists("mqe_accepted")
+
+    def finish_acceptance(self) -> None:
+        with self.transaction():
+            self._execute("DELETE FROM mqe_accepted")
+
+    def _make_durable(self) -> None:
+        """A commit that a power failure undoes would lose a confirmed message."""
+        if self._pragma("synchronous") == _FULL and self._pragma("journal_mode") != "wal":
+            self.check_no_transaction()
+            # FULL does not sync the deletion of a rollback journal. An old SQLite takes EXTRA for NORMAL.
+            self._execute("PRAGMA synchronous = EXTRA")
+            if self._pragma("synchronous") != _EXTRA:
+                self._execute("PRAGMA synchronous = FULL")
+        if self._pragma("synchronous") not in (_FULL, _EXTRA):
+            raise InvalidInputError("the connection's commits are not durable; set PRAGMA synchronous = FULL")
+
+    def _pragma(self, name: str) -> object:
+        return self._execute(f"PRAGMA {name}").fetchall()[0][0]
 
     def _exists(self, source: str, *parameters: object) -> bool:
         return self._execute(f"SELECT 1 FROM {source}", *parameters).fetchone() is not None
