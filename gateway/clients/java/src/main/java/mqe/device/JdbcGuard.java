@@ -34,7 +34,7 @@ final class JdbcGuard {
         }
 
         boolean wasEnforced = Database.number(storage.query("PRAGMA foreign_keys").get(0)[0]) != 0;
-        hasEnabledForeignKeys = !wasEnforced && !declaresForeignKeys();
+        hasEnabledForeignKeys = !wasEnforced && !declaresForeignKeys() && isIdle();
         if (hasEnabledForeignKeys) {
             storage.execute("PRAGMA foreign_keys = ON");
         }
@@ -120,6 +120,17 @@ final class JdbcGuard {
             return true;
         } catch (SQLException e) {
             return false;
+        }
+    }
+
+    /** Returns true only if no query is open on the connection. Changing the pragma would abort one that has tables left to open. */
+    private boolean isIdle() {
+        try {
+            // This always fails without an effect, and SQLite checks for running statements before it checks the name.
+            storage.run("VACUUM INTO NULL");
+            return false;
+        } catch (SQLException e) {
+            return String.valueOf(e.getMessage()).contains("non-text filename");
         }
     }
 

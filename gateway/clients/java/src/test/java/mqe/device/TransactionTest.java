@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
+import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.sql.Statement;
@@ -102,6 +103,18 @@ class TransactionTest extends Fixture {
         assertEquals(1, gateway.puts().size());
         device.transaction(transaction -> connection.releaseSavepoint(connection.setSavepoint("named")));
         assertTrue(connection.getAutoCommit());
+    }
+
+    @Test
+    void openQuerySurvivesTransactions() throws Exception {
+        storage.execute("INSERT INTO ledger VALUES ('a'), ('b')");
+        try (Statement statement = connection.createStatement();
+                ResultSet rows = statement.executeQuery("SELECT body FROM ledger UNION ALL SELECT body FROM ledger")) {
+            while (rows.next()) {
+                send(rows.getString(1));
+            }
+        }
+        assertItems(bodies(device.pending(9)), "a", "b", "a", "b");
     }
 
     @Test
