@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::{Bytes, BytesMut};
 use sha2::{Digest, Sha256};
 
-use super::file::{blocking, io_error, sync_new_file};
+use super::file::{blocking, io_error, is_disk_full, sync_new_file};
 use super::storage::{FILE_REFERENCE, StateError};
 
 /// The interval at which a partial file is synced, which bounds the bytes that a power failure loses.
@@ -39,6 +39,15 @@ pub(super) struct PayloadName {
     pub(super) serial: u64,
     /// The number of earlier attempts that failed verification. It is in the name so that it survives a restart.
     pub(super) mismatches: u8,
+}
+
+/// The result of a write that has not failed permanently.
+#[derive(Debug)]
+#[must_use]
+pub(super) enum WriteOutcome {
+    Written,
+    /// The write can be repeated.
+    DiskFull(StateError),
 }
 
 impl DownloadStore {
@@ -98,7 +107,12 @@ impl DownloadStore {
     }
 
     /// Writes the next bytes of a payload.
-    pub(super) async fn write(&self, name: PayloadName, offset: u32, data: Bytes) -> Result<(), StateError> {
+    pub(super) async fn write(
+        &self,
+        name: PayloadName,
+        offset: u32,
+        data: Bytes,
+    ) -> Result<WriteOutcome, StateError> {
         let offset = offset as usize;
         let Some(path) = self.path(name) else {
             self.with_buffer(name, |bytes| {
@@ -107,14 +121,21 @@ impl DownloadStore {
                 buffer.extend_from_slice(&data);
                 *bytes = buffer.freeze();
             });
-            return Ok(());
+            return Ok(WriteOutcome::Written);
         };
         self.run("write", path, move |path| {
             let mut file = OpenOptions::new().write(true).open(path)?;
             file.seek(SeekFrom::Start(offset as u64))?;
-            file.write_all(&data)?;
-            let is_sync_due = offset % SYNC_BYTES + data.len() >= SYNC_BYTES;
-            if is_sync_due { file.sync_data() } else { Ok(()) }
+            match file.write_all(&data) {
+                Err(error) if is_disk_full(&error) => {
+                    return Ok(WriteOutcome::DiskFull(io_error("write", path)(error)));
+                }
+                written => written?,
+            }
+            if offset % SYNC_BYTES + data.len() >= SYNC_BYTES {
+                file.sync_data()?;
+            }
+            Ok(WriteOutcome::Written)
         })
         .await
     }

@@ -5,11 +5,11 @@
 //! one write. It then notifies the state machine and the callers, and sends the output.
 
 mod downloads;
+mod full_disk;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -27,13 +27,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::link::{
-    Link, LinkEvent, Output, Relay, RetryDelayTracker, SocketFactory, SuspectAddresses, entries,
+    Link, LinkEvent, Output, Peer, Relay, RetryDelayTracker, SocketFactory, SuspectAddresses, entries,
 };
 use super::status::increment;
 use super::storage::{DeviceStore, Entry};
 use super::{
-    Delivery, DeviceError, DeviceOptions, DownloadOptions, DownloadProgress, NewPut, ReceiveMode, Received,
-    Status, Traffic,
+    Delivery, DeviceError, DeviceOptions, DownloadOptions, DownloadProgress, ForwardProxy, NewPut,
+    ReceiveMode, Received, RefusedPut, Status, Traffic,
 };
 use downloads::Downloads;
 
@@ -53,6 +53,16 @@ pub(super) enum Command {
     Change { used: Vec<Uid>, puts: Vec<NewPut>, reply: oneshot::Sender<Vec<Sequence>> },
     /// With [`ReceiveMode::Ask`]: decides on a message. The reply is whether the message was still undecided.
     Decide { uid: Uid, decision: Decision, reply: oneshot::Sender<bool> },
+    /// Sets the token for later connections.
+    SetToken { token: Bytes, reply: oneshot::Sender<()> },
+}
+
+/// The outcome of a put, on its way to the application.
+#[derive(Debug)]
+pub(super) struct PutReport {
+    pub(super) sequence: Sequence,
+    pub(super) outcome: PutOutcome,
+    pub(super) refused: Option<Box<RefusedPut>>,
 }
 
 /// The application's decision on a message.
@@ -75,9 +85,17 @@ struct PendingWrite {
     /// The number of messages in `deliveries` that were downloaded.
     downloads: usize,
     deliveries: Vec<Delivery>,
-    put_outcomes: Vec<(Sequence, PutOutcome)>,
+    put_outcomes: Vec<PutReport>,
     changes: Vec<(oneshot::Sender<Vec<Sequence>>, Vec<Sequence>)>,
     decisions: Vec<oneshot::Sender<bool>>,
+}
+
+impl PendingWrite {
+    /// Returns whether the application is waiting for new puts, and no received message depends on this write.
+    fn has_only_new_puts(&self) -> bool {
+        let has_used = self.entries.iter().any(|entry| matches!(entry, Entry::Used(_)));
+        !self.changes.is_empty() && self.stored.is_empty() && !has_used
+    }
 }
 
 pub(super) struct Driver<S> {
@@ -95,6 +113,8 @@ pub(super) struct Driver<S> {
     /// Whether the state machine must be recreated from the store, because undecided messages were lost with
     /// their connection. The new one has never seen them, as after a crash.
     needs_reset: bool,
+    /// Whether `options.token` has changed since the latest connection was made.
+    has_new_token: bool,
     /// The number of stored messages delivered to the application since the device was opened.
     delivered_count: u64,
     /// Whether the gateway has no more messages and `get_wait` is zero, so that this connection requests no
@@ -110,14 +130,14 @@ pub(super) struct Driver<S> {
     unanswered_attempts: u32,
     suspect_addresses: SuspectAddresses,
     /// The remote address of the last connection.
-    peer: Option<SocketAddr>,
+    peer: Option<Peer>,
     /// The number of addresses in the list that was dialled last.
     address_count: usize,
     refusals: RetryDelayTracker,
     status: Status,
     commands: mpsc::Receiver<Box<Command>>,
     inbox: mpsc::UnboundedSender<Box<Delivery>>,
-    outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
+    outcomes: mpsc::UnboundedSender<PutReport>,
     status_sender: watch::Sender<Status>,
     long_put_parts: Arc<AtomicU64>,
 }
@@ -129,6 +149,7 @@ pub(super) struct Driver<S> {
 #[expect(missing_debug_implementations, reason = "a relay is a closure")]
 pub struct Transport {
     pub tls: Option<Connector>,
+    pub proxy: Option<ForwardProxy>,
     pub relay: Option<Relay>,
     pub sockets: Option<SocketFactory>,
     pub traffic: Arc<Traffic>,
@@ -138,7 +159,7 @@ pub struct Transport {
 pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<Box<Command>>,
     pub(super) inbox: mpsc::UnboundedSender<Box<Delivery>>,
-    pub(super) outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
+    pub(super) outcomes: mpsc::UnboundedSender<PutReport>,
     pub(super) status_sender: watch::Sender<Status>,
     pub(super) progress: watch::Sender<Option<DownloadProgress>>,
     pub(super) long_put_parts: Arc<AtomicU64>,
@@ -167,6 +188,7 @@ impl<S: DeviceStore> Driver<S> {
             pending: PendingWrite::default(),
             undecided: BTreeMap::new(),
             needs_reset: false,
+            has_new_token: false,
             delivered_count,
             drained: false,
             connections: 0,
@@ -193,6 +215,10 @@ impl<S: DeviceStore> Driver<S> {
     pub(super) async fn run(mut self: Box<Self>) {
         if let Err(error) = self.drive().await {
             tracing::debug!(device = %self.options.name, %error, "device ended");
+            if matches!(error, DeviceError::State(_)) {
+                // After an orderly close, the gateway would count an unstored message as a failed delivery.
+                self.link.reset_on_close();
+            }
             self.status.error = Some(error);
             self.status.ready = false;
             self.publish_status();
@@ -235,19 +261,23 @@ impl<S: DeviceStore> Driver<S> {
                 self.link = Link::dial(
                     address,
                     self.transport.tls.clone(),
+                    self.transport.proxy.clone(),
                     self.transport.sockets,
                     self.suspect_addresses.clone(),
                     self.options.connect_timeout,
                 );
             }
-            LinkEvent::Connected(address) => {
+            LinkEvent::Connected(peer) => {
                 if let Some(relay) = &self.transport.relay {
                     self.link.pass_through(relay);
                 }
-                self.peer = Some(address);
+                self.peer = Some(peer);
                 increment(&self.options.counts.connections, 1);
                 increment(&self.transport.traffic.connections, 1);
                 self.drained = false;
+                if std::mem::take(&mut self.has_new_token) {
+                    self.reset_protocol();
+                }
                 self.protocol.connected(now());
             }
             LinkEvent::Broken(error) => self.on_disconnect(error.to_string(), None),
@@ -305,6 +335,11 @@ impl<S: DeviceStore> Driver<S> {
             match command {
                 Command::Change { used, puts, reply } => self.stage_change(used, puts, reply),
                 Command::Decide { uid, decision, reply } => self.decide(uid, decision, reply),
+                Command::SetToken { token, reply } => {
+                    self.has_new_token |= token != self.options.token;
+                    self.options.token = token;
+                    let _ = reply.send(());
+                }
             }
             next = self.commands.try_recv().ok().map(|command| *command);
         }
@@ -368,8 +403,11 @@ impl<S: DeviceStore> Driver<S> {
             }
             let pending = std::mem::take(&mut self.pending);
             let is_idle = pending.entries.is_empty();
-            if !is_idle {
+            if pending.has_only_new_puts() && !is_idle {
+                // The caller of `put` gets the error of a full disk, and can refuse its own work.
                 self.store.write(pending.entries).await?;
+            } else if !is_idle {
+                self.write_with_retries(pending.entries).await?;
             }
             self.delete_obsolete_payloads().await;
             let counts = &self.options.counts;
@@ -380,8 +418,7 @@ impl<S: DeviceStore> Driver<S> {
             pending.tokens.into_iter().for_each(|token| self.protocol.persisted(now, token));
             pending.stored.into_iter().for_each(|uid| self.protocol.stored(now, uid));
             if std::mem::take(&mut self.needs_reset) {
-                self.protocol =
-                    new_protocol(&self.options, self.downloads.options, &self.store).with_id(self.id);
+                self.reset_protocol();
             }
             // Send the outcomes before updating the status, so that a caller that sees no open puts finds all
             // of them.
@@ -430,7 +467,8 @@ impl<S: DeviceStore> Driver<S> {
                     PutOutcome::Refused(_) => increment(&counts.put_refused, 1),
                     PutOutcome::Busy(_) => {}
                 }
-                self.pending.put_outcomes.push((sequence, outcome));
+                let refused = self.refused_put(sequence, outcome).map(Box::new);
+                self.pending.put_outcomes.push(PutReport { sequence, outcome, refused });
             }
             Action::Empty => {
                 self.fenced_count = 0;
@@ -439,7 +477,7 @@ impl<S: DeviceStore> Driver<S> {
                 self.drained = self.options.get_wait.is_zero();
             }
             Action::Ended { why: reason, retry_after } => {
-                match (&reason, self.peer) {
+                match (&reason, self.peer.clone()) {
                     (CloseReason::Gateway { code, text }, _) => {
                         self.check_refusal(*code, text, retry_after)?;
                     }
@@ -450,6 +488,20 @@ impl<S: DeviceStore> Driver<S> {
             }
         }
         Ok(())
+    }
+
+    /// Recreates the state machine from the store. All staged entries must be durable.
+    fn reset_protocol(&mut self) {
+        self.protocol = new_protocol(&self.options, self.downloads.options, &self.store).with_id(self.id);
+    }
+
+    /// Returns a put if it was refused. The store has it until its outcome is written.
+    fn refused_put(&self, sequence: Sequence, outcome: PutOutcome) -> Option<RefusedPut> {
+        let PutOutcome::Refused(reason) = outcome else { return None };
+        let stored = self.store.content().state.outbox.get(&sequence)?;
+        let message = DeviceMessage::from_envelope(&stored.envelope, stored.payload.clone()).ok()?;
+        let put = NewPut { queue: stored.queue, queue_manager: stored.queue_manager, message };
+        Some(RefusedPut { sequence, reason, put })
     }
 
     fn on_delivery(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
@@ -501,6 +553,7 @@ impl<S: DeviceStore> Driver<S> {
             ErrorCode::LATER | ErrorCode::TIMED_OUT | ErrorCode::STOPPING => false,
             // The old gateway may have removed the device, or may not know its new token.
             _ if self.using_fallback_address => false,
+            ErrorCode::NOT_AUTHENTICATED if self.has_new_token => false,
             ErrorCode::MOVED => self.protocol.state().address.is_none(),
             ErrorCode::FENCED => {
                 self.fenced_count += 1;
@@ -535,7 +588,7 @@ impl<S: DeviceStore> Driver<S> {
             self.status.sessions += 1;
             self.status.trouble = None;
             self.failures = 0;
-            if let Some(peer) = self.peer {
+            if let Some(peer) = &self.peer {
                 self.suspect_addresses.remove(peer);
             }
             self.refusals = RetryDelayTracker::default();

@@ -16,7 +16,7 @@
 mod long_puts;
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use bytes::{BufMut, BytesMut};
 use mqe::DeviceName;
 use mqe::device_end::{DeviceRecord, Records};
 
-use super::download_store::DownloadStore;
+use super::download_store::{DownloadStore, WriteOutcome};
 use super::storage::{DeviceStore, Entry, StateError, StoreContent};
 
 const MAGIC: &[u8; 8] = b"MQEDEV1\n";
@@ -45,6 +45,8 @@ pub struct FileStore {
     length: usize,
     compacted: usize,
     failed: bool,
+    /// The entries of the latest write, if the disk had no space for them.
+    unwritten: Option<Vec<Entry>>,
 }
 
 /// The open files. A blocking write keeps a reference, because it continues even if its future is dropped.
@@ -75,6 +77,7 @@ impl FileStore {
                 length,
                 compacted: length,
                 failed: false,
+                unwritten: None,
             });
         }
         let bytes = fs::read(&path).map_err(io_error("read", &path))?;
@@ -87,7 +90,7 @@ impl FileStore {
             file.sync_all().map_err(io_error("sync", &path))?;
         }
         let open = Arc::new(OpenFiles { directory: directory.to_owned(), file, _lock: lock });
-        Ok(Self { content, open, device, length, compacted: length, failed: false })
+        Ok(Self { content, open, device, length, compacted: length, failed: false, unwritten: None })
     }
 
     /// Returns the length of the file.
@@ -95,23 +98,34 @@ impl FileStore {
         self.length
     }
 
-    async fn append(&mut self, entries: Vec<Entry>) -> Result<(), StateError> {
+    async fn append(&mut self, entries: Vec<Entry>) -> Result<WriteOutcome, StateError> {
         let open = Arc::clone(&self.open);
         let decided = long_puts::decided_files(&open.directory, &self.content.state, &entries);
-        self.length += blocking(move || {
+        let length = self.length;
+        let (outcome, new_length) = blocking(move || {
             let mut group = BytesMut::new();
             encode_group(&long_puts::save(&open.directory, entries)?, &mut group);
+
             let path = log_path(&open.directory);
-            (&open.file).write_all(&group).map_err(io_error("write", &path))?;
+            match (&open.file).write_all(&group) {
+                Err(error) if is_disk_full(&error) => {
+                    open.file.set_len(length as u64).map_err(io_error("cut", &path))?;
+                    return Ok((WriteOutcome::DiskFull(io_error("write", &path)(error)), length));
+                }
+                written => written.map_err(io_error("write", &path))?,
+            }
+            // A failed sync is final, because the operating system may have discarded the data.
             open.file.sync_data().map_err(io_error("sync", &path))?;
+
             for file in decided {
                 // A file that remains is removed when the store is next opened.
                 let _ = fs::remove_file(file);
             }
-            Ok(group.len())
+            Ok((WriteOutcome::Written, length + group.len()))
         })
         .await?;
-        Ok(())
+        self.length = new_length;
+        Ok(outcome)
     }
 
     async fn compact(&mut self) -> Result<(), StateError> {
@@ -141,13 +155,23 @@ impl DeviceStore for FileStore {
         }
         // Treat the store as failed until the write succeeds, in case it fails or is cancelled.
         self.failed = true;
-        self.append(entries.clone()).await?;
+        self.unwritten = None;
+        if let WriteOutcome::DiskFull(error) = self.append(entries.clone()).await? {
+            self.unwritten = Some(entries);
+            return Err(error);
+        }
         entries.iter().for_each(|entry| self.content.apply(entry));
         if self.length >= COMPACT_BYTES_MIN && self.length >= COMPACT_FACTOR * self.compacted {
             self.compact().await?;
         }
         self.failed = false;
         Ok(())
+    }
+
+    fn take_unwritten(&mut self) -> Option<Vec<Entry>> {
+        let entries = self.unwritten.take()?;
+        self.failed = false;
+        Some(entries)
     }
 
     fn download_store(&self) -> DownloadStore {
@@ -308,6 +332,10 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> Result<T, StateError> {
     // The join fails only if the runtime shuts down or `work` panics.
     tokio::task::spawn_blocking(work).await.unwrap_or(Err(StateError::Failed))
+}
+
+pub(super) fn is_disk_full(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
 }
 
 pub(super) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> StateError {

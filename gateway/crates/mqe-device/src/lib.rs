@@ -8,10 +8,12 @@
 //!
 #![doc = include_str!("../README.md")]
 
+mod builder;
 mod download;
 mod download_store;
 mod driver;
 mod file;
+mod forward_proxy;
 mod link;
 mod memory;
 mod options;
@@ -36,11 +38,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time;
 
+pub use builder::DeviceBuilder;
 pub use download::{Delivery, DownloadOptions, DownloadProgress};
 pub use download_store::DownloadStore;
 #[doc(hidden)]
 pub use driver::Transport;
 pub use file::{FileStore, decode_group, encode_group};
+pub use forward_proxy::{ForwardProxy, InvalidProxyUrl};
 #[doc(hidden)]
 pub use link::{Relay, RelayedSocket, SocketFactory};
 pub use memory::{MemoryDisk, MemoryStore};
@@ -53,7 +57,7 @@ pub use status::Traffic;
 pub use status::{Counts, Status};
 pub use storage::{DeviceStore, Entry, StateError, StoreContent, StoredMessage};
 
-use driver::{Command, Decision, Driver};
+use driver::{Command, Decision, Driver, PutReport};
 
 /// A received message.
 #[derive(Debug, Clone, PartialEq)]
@@ -129,6 +133,18 @@ pub struct NewPut {
     pub message: DeviceMessage,
 }
 
+/// A put that the gateway has refused permanently. See [`Device::take_refused`].
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct RefusedPut {
+    /// The number that the put had.
+    pub sequence: Sequence,
+    /// The gateway's reason.
+    pub reason: Reason,
+    /// The put, which [`Device::put`] sends again under a new number.
+    pub put: NewPut,
+}
+
 /// The result of [`Device::flush`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FlushResult {
@@ -178,7 +194,9 @@ pub struct Device {
     /// Commands and messages are boxed, because even an empty channel has room for 32.
     commands: mpsc::Sender<Box<Command>>,
     inbox: mpsc::UnboundedReceiver<Box<Delivery>>,
-    outcomes: mpsc::UnboundedReceiver<(Sequence, PutOutcome)>,
+    outcomes: mpsc::UnboundedReceiver<PutReport>,
+    /// The refused puts of the latest flush.
+    refused: Vec<RefusedPut>,
     status: watch::Receiver<Status>,
     download: watch::Receiver<Option<DownloadProgress>>,
     long_put_parts: Arc<AtomicU64>,
@@ -192,6 +210,11 @@ impl Device {
     /// Opens the device's store and starts to connect.
     pub async fn open(options: DeviceOptions) -> Result<Self, DeviceError> {
         Self::open_with(options, None).await
+    }
+
+    /// Returns a builder that opens a device with TLS, a forward proxy or other further options.
+    pub fn builder(options: DeviceOptions) -> DeviceBuilder {
+        DeviceBuilder::new(options)
     }
 
     /// Like [`Device::open`], and over TLS if `tls` is given. The gateway's certificate must name the host
@@ -216,17 +239,7 @@ impl Device {
         tls: Option<Connector>,
         downloads: DownloadOptions,
     ) -> Result<Self, DeviceError> {
-        match options.place.clone() {
-            StateLocation::Memory(disk) => {
-                Ok(Self::open_on_with_downloads(id, options, disk.open(), tls, downloads))
-            }
-            StateLocation::Directory(directory) => {
-                let opened =
-                    tokio::task::spawn_blocking(move || FileStore::open(&directory, id.name())).await;
-                let store = opened.unwrap_or(Err(StateError::Failed))?;
-                Ok(Self::open_on_with_downloads(id, options, store, tls, downloads))
-            }
-        }
+        Self::builder(options).id(id).tls(tls).downloads(downloads).open().await
     }
 
     /// Like [`Device::open`], but uses `store` and ignores `options.place`.
@@ -292,7 +305,7 @@ impl Device {
         sockets: Option<SocketFactory>,
         downloads: DownloadOptions,
     ) -> Self {
-        let transport = Transport { tls, relay, sockets, traffic: Arc::default() };
+        let transport = Transport { tls, relay, sockets, ..Transport::default() };
         Self::open_with_transport(id, options, store, transport, downloads)
     }
 
@@ -328,7 +341,7 @@ impl Device {
             },
         );
         let task = tokio::spawn(Box::new(driver).run());
-        Self { commands, inbox, outcomes, status, download, long_put_parts, task }
+        Self { commands, inbox, outcomes, refused: Vec::new(), status, download, long_put_parts, task }
     }
 
     /// Returns the next message, or `None` if none arrives within `wait`, even during a download. This method is
@@ -364,7 +377,7 @@ impl Device {
     /// Takes one of the outcomes that [`Device::flush`] would return, without waiting.
     #[doc(hidden)]
     pub fn try_outcome(&mut self) -> Option<(Sequence, PutOutcome)> {
-        self.outcomes.try_recv().ok()
+        self.outcomes.try_recv().ok().map(|report| (report.sequence, report.outcome))
     }
 
     /// Marks messages as processed by the application. The change is durable when this returns.
@@ -380,6 +393,7 @@ impl Device {
     }
 
     /// Atomically marks messages as processed and puts others, so that each request gets exactly one reply.
+    /// If `used` is not empty, this waits for as long as the disk is full.
     pub async fn answer(&self, used: &[Uid], puts: Vec<NewPut>) -> Result<Vec<Sequence>, DeviceError> {
         let longest = puts.iter().map(|put| put.message.payload.len()).max().unwrap_or(0);
         if longest > PAYLOAD_BYTES_MAX as usize {
@@ -419,11 +433,26 @@ impl Device {
     pub async fn flush(&mut self, wait: Duration) -> Result<FlushResult, DeviceError> {
         self.until(wait, |status| status.open_puts == 0).await?;
         let mut outcomes = Vec::new();
-        while let Ok(outcome) = self.outcomes.try_recv() {
-            outcomes.push(outcome);
+        self.refused.clear();
+        while let Ok(PutReport { sequence, outcome, refused }) = self.outcomes.try_recv() {
+            outcomes.push((sequence, outcome));
+            self.refused.extend(refused.map(|refused| *refused));
         }
         let open = self.status.borrow().open_puts;
         Ok(FlushResult { outcomes, open })
+    }
+
+    /// Takes the puts that the latest [`Device::flush`] has reported as refused. They are no longer in the store, and
+    /// the next flush discards them.
+    pub fn take_refused(&mut self) -> Vec<RefusedPut> {
+        std::mem::take(&mut self.refused)
+    }
+
+    /// Sets the token for later connections, and keeps the current one open. The token is not stored.
+    pub async fn set_token(&self, token: impl Into<Bytes>) -> Result<(), DeviceError> {
+        let (reply, response) = oneshot::channel();
+        self.command(Command::SetToken { token: token.into(), reply }).await?;
+        response.await.map_err(|_| self.stopped_error())
     }
 
     /// Waits until the gateway has acknowledged all confirms, rejections and puts. Returns `false` on

@@ -16,11 +16,13 @@ use tokio::io::{
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::{self, Instant};
 
+use crate::ForwardProxy;
+
 /// The maximum number of bytes per socket read.
 const READ_BYTES_MAX: usize = 16 * 1024;
 const RELAY_READ_BYTES: usize = 512;
 
-type Connecting = Pin<Box<dyn Future<Output = io::Result<(Socket, SocketAddr)>> + Send>>;
+type Connecting = Pin<Box<dyn Future<Output = io::Result<(Socket, Peer)>> + Send>>;
 
 /// The state of the connection to the gateway.
 pub(super) enum Link {
@@ -42,6 +44,14 @@ pub trait RelayedSocket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> RelayedSocket for T {}
 
+/// One address of a gateway.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Peer {
+    Direct(SocketAddr),
+    /// A `host:port` that a forward proxy resolves.
+    Tunnelled(Box<ForwardProxy>, String),
+}
+
 /// A connection, with or without TLS.
 pub(super) enum Socket {
     Tcp(TcpStream),
@@ -50,15 +60,20 @@ pub(super) enum Socket {
 
 impl Socket {
     async fn open(
-        address: SocketAddr,
+        peer: &Peer,
         host: &str,
         tls: Option<&Connector>,
         sockets: Option<SocketFactory>,
         timeout: Duration,
     ) -> io::Result<Self> {
-        let stream = match sockets {
-            Some(create) => with_timeout(timeout, create(address)?.connect(address)).await?,
-            None => with_timeout(timeout, TcpStream::connect(address)).await?,
+        let stream = match (peer, sockets) {
+            (Peer::Tunnelled(proxy, target), _) => {
+                with_timeout(timeout, Box::pin(proxy.connect(target))).await?
+            }
+            (&Peer::Direct(address), Some(create)) => {
+                with_timeout(timeout, create(address)?.connect(address)).await?
+            }
+            (&Peer::Direct(address), None) => with_timeout(timeout, TcpStream::connect(address)).await?,
         };
         stream.set_nodelay(true)?;
         Ok(match tls {
@@ -91,7 +106,7 @@ pub(super) enum LinkEvent {
     /// The reconnect delay has passed.
     Dial,
     /// Connected to this address.
-    Connected(SocketAddr),
+    Connected(Peer),
     /// Connecting failed, or the connection broke.
     Broken(io::Error),
     /// Some output was written, or input may be available from [`Link::read`].
@@ -103,6 +118,7 @@ impl Link {
     pub(super) fn dial(
         list: String,
         tls: Option<Connector>,
+        proxy: Option<ForwardProxy>,
         sockets: Option<SocketFactory>,
         suspects: SuspectAddresses,
         timeout: Duration,
@@ -117,17 +133,21 @@ impl Link {
             };
             let mut candidates = Vec::new();
             for entry in entries(&list) {
+                if let Some(proxy) = &proxy {
+                    candidates.push((Peer::Tunnelled(Box::new(proxy.clone()), entry.to_owned()), entry));
+                    continue;
+                }
                 match with_timeout(timeout, lookup_host(entry)).await {
-                    Ok(found) => candidates.extend(found.map(|address| (address, entry))),
+                    Ok(found) => candidates.extend(found.map(|address| (Peer::Direct(address), entry))),
                     Err(error) => fail(entry, error),
                 }
             }
-            candidates.sort_by_key(|(address, _)| suspects.rank(*address));
-            for (address, entry) in candidates {
-                suspects.add(address);
+            candidates.sort_by_key(|(peer, _)| suspects.rank(peer));
+            for (peer, entry) in candidates {
+                suspects.add(peer.clone());
                 let host = entry.rsplit_once(':').map_or(entry, |(host, _)| host);
-                match Socket::open(address, host, tls.as_ref(), sockets, timeout).await {
-                    Ok(socket) => return Ok((socket, address)),
+                match Socket::open(&peer, host, tls.as_ref(), sockets, timeout).await {
+                    Ok(socket) => return Ok((socket, peer)),
                     Err(error) => fail(entry, error),
                 }
             }
@@ -147,6 +167,17 @@ impl Link {
         }
     }
 
+    /// Makes the connection end with a TCP reset, as a broken link does.
+    pub(super) fn reset_on_close(&self) {
+        let stream = match self {
+            Self::Up(Socket::Tcp(stream)) => stream,
+            Self::Up(Socket::Tls(stream)) => stream.socket(),
+            Self::Waiting(_) | Self::Connecting(_) | Self::Relayed(..) => return,
+        };
+        // This fails only if the connection has already broken.
+        let _ = stream.set_zero_linger();
+    }
+
     /// Waits for the next event, writing pending output if possible. Cancel safe.
     pub(super) async fn event(&mut self, out: &mut Output) -> LinkEvent {
         match self {
@@ -155,9 +186,9 @@ impl Link {
                 LinkEvent::Dial
             }
             Self::Connecting(connecting) => match connecting.await {
-                Ok((stream, address)) => {
+                Ok((stream, peer)) => {
                     *self = Self::Up(stream);
-                    LinkEvent::Connected(address)
+                    LinkEvent::Connected(peer)
                 }
                 Err(error) => LinkEvent::Broken(error),
             },
@@ -237,13 +268,13 @@ pub(super) fn entries(list: &str) -> impl Iterator<Item = &str> {
 /// this list, the first address would be dialled forever if it accepts connections but then refuses, closes
 /// or stays silent. Clones share the list.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SuspectAddresses(Arc<Mutex<Vec<SocketAddr>>>);
+pub(super) struct SuspectAddresses(Arc<Mutex<Vec<Peer>>>);
 
 impl SuspectAddresses {
     const MAX: usize = 32;
 
-    pub(super) fn add(&self, address: SocketAddr) {
-        self.remove(address);
+    pub(super) fn add(&self, address: Peer) {
+        self.remove(&address);
         let mut list = self.list();
         list.push(address);
         if list.len() > Self::MAX {
@@ -251,16 +282,16 @@ impl SuspectAddresses {
         }
     }
 
-    pub(super) fn remove(&self, address: SocketAddr) {
-        self.list().retain(|known| *known != address);
+    pub(super) fn remove(&self, address: &Peer) {
+        self.list().retain(|known| known != address);
     }
 
     /// Returns the sort key by which addresses are dialled, lowest first.
-    fn rank(&self, address: SocketAddr) -> Option<usize> {
-        self.list().iter().position(|known| *known == address)
+    fn rank(&self, address: &Peer) -> Option<usize> {
+        self.list().iter().position(|known| known == address)
     }
 
-    fn list(&self) -> MutexGuard<'_, Vec<SocketAddr>> {
+    fn list(&self) -> MutexGuard<'_, Vec<Peer>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -331,14 +362,14 @@ mod tests {
 
     #[test]
     fn suspect_address_is_dialled_last() {
-        let [one, two] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let [one, two] = [1, 2].map(|port| Peer::Direct(SocketAddr::from(([127, 0, 0, 1], port))));
         let suspects = SuspectAddresses::default();
-        suspects.add(one);
-        assert!(suspects.rank(two) < suspects.rank(one));
-        suspects.add(two);
-        assert!(suspects.rank(one) < suspects.rank(two));
-        suspects.remove(two);
-        assert!(suspects.rank(two) < suspects.rank(one));
+        suspects.add(one.clone());
+        assert!(suspects.rank(&two) < suspects.rank(&one));
+        suspects.add(two.clone());
+        assert!(suspects.rank(&one) < suspects.rank(&two));
+        suspects.remove(&two);
+        assert!(suspects.rank(&two) < suspects.rank(&one));
     }
 
     #[test]

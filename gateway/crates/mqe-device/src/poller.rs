@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
-use crate::{Connector, Device, DeviceError, DeviceOptions, DownloadOptions};
+use crate::{Connector, Device, DeviceError, DeviceOptions, DownloadOptions, ForwardProxy};
 
 /// The behaviour of a [`Poller`] after a poll that did not reach the gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +23,7 @@ pub enum PollFailurePolicy {
 pub struct Poller {
     options: DeviceOptions,
     tls: Option<Connector>,
+    proxy: Option<ForwardProxy>,
     downloads: DownloadOptions,
     interval: Duration,
     after_failure: PollFailurePolicy,
@@ -48,7 +50,16 @@ impl Poller {
         let options = DeviceOptions { get_wait: Duration::ZERO, ..options };
         let due = (!interval.is_zero()).then(Instant::now);
         let downloads = DownloadOptions::default();
-        Self { options, tls: None, downloads, interval, after_failure, due, trigger: Trigger::default() }
+        Self {
+            options,
+            tls: None,
+            proxy: None,
+            downloads,
+            interval,
+            after_failure,
+            due,
+            trigger: Trigger::default(),
+        }
     }
 
     /// Polls over TLS. Each poll resumes the session of the previous one if it can.
@@ -56,9 +67,19 @@ impl Poller {
         Self { tls: Some(tls), ..self }
     }
 
+    /// Polls through a forward proxy.
+    pub fn with_proxy(self, proxy: ForwardProxy) -> Self {
+        Self { proxy: Some(proxy), ..self }
+    }
+
     /// Polls with these options for downloads.
     pub fn with_downloads(self, downloads: DownloadOptions) -> Self {
         Self { downloads, ..self }
+    }
+
+    /// Sets the token for later polls.
+    pub fn set_token(&mut self, token: impl Into<Bytes>) {
+        self.options.token = token.into();
     }
 
     /// Returns a trigger that any task or thread can use.
@@ -84,9 +105,8 @@ impl Poller {
             None => triggered.await,
         }
         self.due = Instant::now().checked_add(self.interval).filter(|_| !self.interval.is_zero());
-        let id = self.options.name.into();
-        let mut device =
-            Device::open_with_downloads(id, self.options.clone(), self.tls.clone(), self.downloads).await?;
+        let builder = Device::builder(self.options.clone()).tls(self.tls.clone()).proxy(self.proxy.clone());
+        let mut device = builder.downloads(self.downloads).open().await?;
         device.until(self.options.connect_timeout, |status| status.ready || status.trouble.is_some()).await?;
         if device.status().sessions == 0 && self.after_failure == PollFailurePolicy::Stop {
             self.due = None;

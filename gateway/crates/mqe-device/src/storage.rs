@@ -134,6 +134,12 @@ pub trait DeviceStore: Debug + Send + 'static {
     /// may or may not be durable, and the store must be reopened.
     fn write(&mut self, entries: Vec<Entry>) -> impl Future<Output = Result<(), StateError>> + Send;
 
+    /// Returns the entries of the latest `write` if it failed for a temporary reason, such as a full disk, and left the
+    /// store unchanged. The device then repeats the write instead of stopping. By default, every failure is final.
+    fn take_unwritten(&mut self) -> Option<Vec<Entry>> {
+        None
+    }
+
     /// Returns the place for this device's downloads. By default they are kept in memory until the device is closed,
     /// and a complete payload is passed to `write` like any other.
     fn download_store(&self) -> DownloadStore {

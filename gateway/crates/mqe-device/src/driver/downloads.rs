@@ -27,7 +27,7 @@ const IDLE_MAX: usize = 4;
 /// The payloads in the [`DownloadStore`], by state.
 pub(super) struct Downloads {
     pub(super) options: DownloadOptions,
-    store: DownloadStore,
+    pub(super) store: DownloadStore,
     /// In order of arrival. The last one is being fetched.
     active: Vec<Active>,
     delivered: Vec<(Uid, PayloadName)>,
@@ -159,10 +159,11 @@ impl<S: DeviceStore> Driver<S> {
             DownloadEvent::Data { uid, data } => {
                 let Some(index) = self.downloads.position(uid) else { return Ok(()) };
                 let active = &mut self.downloads.active[index];
+                let name = active.name;
                 let offset = active.received;
                 active.received += data.len() as u32;
                 increment(&self.transport.traffic.downloaded_bytes, data.len());
-                self.downloads.store.write(active.name, offset, data).await?;
+                self.write_download(name, offset, data).await?;
                 self.finish_if_complete(index).await?;
             }
             DownloadEvent::Gone { uid } => {

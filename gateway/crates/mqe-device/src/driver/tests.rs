@@ -1,5 +1,6 @@
 //! Tests of downloads and long puts against a scripted gateway.
 
+mod faults;
 mod mock;
 
 use std::fs;

@@ -77,8 +77,16 @@ impl Gateway {
 
     /// Accepts a connection, and completes its handshake.
     pub(super) async fn accept(&self) -> Connection {
+        self.handshake(self.accept_stream().await).await
+    }
+
+    pub(super) async fn accept_stream(&self) -> TcpStream {
         let (stream, _) = timeout(DEADLINE, self.listener.accept()).await.unwrap().unwrap();
         stream.set_nodelay(true).unwrap();
+        stream
+    }
+
+    pub(super) async fn handshake(&self, stream: TcpStream) -> Connection {
         let mut connection = Connection { stream, hello: Fields::new(), resume: Frame::Ping };
         connection.hello = Fields::from_bytes(&connection.read().await[HEAD_BYTES..]).unwrap();
         connection.write(self.welcome.to_bytes_with(self.put_bytes_max, RequestId(1))).await;
@@ -195,6 +203,10 @@ impl Connection {
 
     pub(super) async fn send_download(&mut self, frame: DownloadFrame) {
         self.write(frame.to_bytes(RequestId(0))).await;
+    }
+
+    pub(super) async fn read_to_end(&mut self) -> std::io::Result<usize> {
+        timeout(DEADLINE, self.stream.read_to_end(&mut Vec::new())).await.unwrap()
     }
 
     async fn write(&mut self, bytes: Bytes) {
