@@ -3,6 +3,9 @@
 //! Notices are not stored, because each new connection repeats them. A fetched message's uid stays in the store's
 //! `noted` set until it is confirmed. The store also has the latest URL, because no notice follows a confirmation whose
 //! response was lost.
+//!
+//! A sender may be able to forge a notice, so a device that knows its gateway's HTTP listeners sends its token to no
+//! other address.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -23,6 +26,8 @@ use crate::fleet::shared::lock;
 
 /// The first bytes of every notice.
 pub(super) const PREFIX: &[u8] = b"{\"mqe_download\":";
+/// The default of `--http`, which a fleet of MQTT devices does not have to set.
+const DEFAULT_HTTP_LISTENER: &str = "127.0.0.1:8080";
 
 #[derive(Debug, thiserror::Error)]
 enum NoticeError {
@@ -135,21 +140,39 @@ async fn unconfirmed(endpoint: &Endpoint) -> Option<Uid> {
     endpoint.read(|state| state.noted.iter().copied().find(|uid| !has_packet_id(*uid))).await
 }
 
-/// Connects to the host of the latest notice. If that is a known listener, the device takes the route of the HTTP
-/// devices, with its other nodes and injected faults.
+/// Connects to the gateway's HTTP listener, by the route of the HTTP devices, with its other nodes and injected faults.
+/// Only a device that was given no listener connects to an unknown host of the latest notice.
 async fn connect(endpoint: &Endpoint) -> anyhow::Result<Connection<'_>> {
     let url: Uri = endpoint.read(|state| state.address.clone()).await.ok_or(NoticeError::Invalid)?.parse()?;
     let authority = url.authority().ok_or(NoticeError::Invalid)?;
-    let tls = match url.scheme_str() {
-        Some("https") => {
-            Some(endpoint.network.tls.as_ref().ok_or_else(|| NoticeError::NeedsTls(url.to_string()))?)
-        }
-        _ => None,
-    };
-    let port = authority.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
+    let is_https = url.scheme_str() == Some("https");
+    let port = authority.port_u16().unwrap_or(if is_https { 443 } else { 80 });
     let address = format!("{}:{port}", authority.host());
-    let is_known = endpoint.http_listeners.split(',').any(|listener| listener.trim() == address);
-    let route = endpoint.network.http.clone().filter(|_| is_known).unwrap_or(Route::To(address));
+
+    let listeners = endpoint.http_listeners.as_str();
+    let is_known = listeners.split(',').any(|listener| listener.trim() == address);
+    if !is_known && !["", DEFAULT_HTTP_LISTENER].contains(&listeners) {
+        return connect_to_own_listener(endpoint, url.path()).await;
+    }
+
+    let tls = if is_https {
+        Some(endpoint.network.tls.as_ref().ok_or_else(|| NoticeError::NeedsTls(url.to_string()))?)
+    } else {
+        None
+    };
+    let route = match &endpoint.network.http {
+        Some(route) if is_known => route.clone(),
+        _ => Route::To(address),
+    };
     let socket = endpoint.dial_route(&route, tls).await?;
     Connection::over(endpoint, socket, authority.to_string(), url.path().to_owned()).await
+}
+
+/// Connects as an HTTP device does, and takes only the path from the notice.
+async fn connect_to_own_listener<'a>(endpoint: &'a Endpoint, path: &str) -> anyhow::Result<Connection<'a>> {
+    // `[http] public_url` may add a prefix, which the listener does not have.
+    let start = path.rfind("/v1/devices/").ok_or(NoticeError::Invalid)?;
+    let route = endpoint.network.http.clone().unwrap_or_else(|| Route::To(endpoint.http_listeners.clone()));
+    let socket = endpoint.dial_route(&route, endpoint.network.tls.as_ref()).await?;
+    Connection::over(endpoint, socket, "gateway".to_owned(), path[start..].to_owned()).await
 }

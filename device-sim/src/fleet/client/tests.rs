@@ -17,6 +17,9 @@ struct Script {
     /// Never responds.
     mqtt: TcpListener,
     socket: Option<TcpStream>,
+    protocols: FleetProtocols,
+    /// The start of the URL in a notice.
+    public_url: String,
     disk: Disk,
 }
 
@@ -40,7 +43,10 @@ fn digest(sequence: u32) -> String {
 impl Script {
     async fn new() -> Self {
         let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
-        Self { http: bind().await, mqtt: bind().await, socket: None, disk: Disk::default() }
+        let http = bind().await;
+        let public_url = format!("http://{}", http.local_addr().unwrap());
+        let protocols = FleetProtocols::default();
+        Self { http, mqtt: bind().await, socket: None, protocols, public_url, disk: Disk::default() }
     }
 
     async fn switch_on(&self, protocol: DeviceProtocol) -> Client {
@@ -49,7 +55,7 @@ impl Script {
         let mq = ConnectOptions::parse_list("C/TCP/127.0.0.1(1)").unwrap().remove(0);
         let fleet = FleetOptions::new(address.clone(), mq, "G".parse().unwrap());
         let plan = Plan::for_fleet(&fleet, &FleetProtocols::default()).unwrap();
-        let shared = Shared::open(fleet, FleetTls::default(), FleetProtocols::default(), plan).await.unwrap();
+        let shared = Shared::open(fleet, FleetTls::default(), self.protocols.clone(), plan).await.unwrap();
         let id = DeviceId::new("D").unwrap();
         let options = DeviceOptions {
             token: "secret".into(),
@@ -62,7 +68,7 @@ impl Script {
     async fn notify(&self, client: &Client, sequence: u32, sha256: String) {
         let Client::Standard { endpoint, .. } = client else { unreachable!() };
         let uid = uid(sequence).to_string();
-        let url = format!("http://{}/v1/devices/D/messages/{uid}/body", self.http.local_addr().unwrap());
+        let url = format!("{}/v1/devices/D/messages/{uid}/body", self.public_url);
         let notice = serde_json::json!({ "mqe_download": { "url": url, "uid": uid, "sha256": sha256 } });
         notices::accept(endpoint, DeviceMessage::new("Q".parse().unwrap(), notice.to_string().into()))
             .await
@@ -149,6 +155,25 @@ async fn mqtt_device_keeps_its_bytes_after_404_but_not_after_410() {
         script.notify(&client, 1, digest(1)).await;
         script.expect("GET", &format!("{}/body", uid(1)), resumes).await;
         script.send(1, resumes.map_or(0, |(first, _)| first), LENGTH).await;
+        script.expect_stored(&mut client, 1).await;
+    }
+}
+
+#[tokio::test]
+async fn mqtt_device_takes_only_the_path_from_a_notice() {
+    let stranger = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for (scheme, prefix) in [("http", ""), ("https", "/shops")] {
+        let mut script = Script::new().await;
+        script.protocols.http = script.http.local_addr().unwrap().to_string();
+        script.public_url = format!("{scheme}://{}{prefix}", stranger.local_addr().unwrap());
+        let mut client = script.switch_on(MQTT).await;
+        script.notify(&client, 1, digest(1)).await;
+        let path = format!("{}/body", uid(1));
+        tokio::select! {
+            () = script.expect("GET", &path, None) => {}
+            _ = stranger.accept() => panic!("the device connected to the notice's host"),
+        }
+        script.send(1, 0, LENGTH).await;
         script.expect_stored(&mut client, 1).await;
     }
 }
