@@ -6,7 +6,7 @@ import random
 import time
 from dataclasses import dataclass
 
-from gateway_process import DEAD_LETTERS, REPLIES, Gateway, Request
+from gateway_process import REPLIES, Gateway, Request
 from packages import Program
 from proxy import Fault
 from support import check
@@ -49,7 +49,7 @@ def survives_crashes(program: Program, gateway: Gateway, counts: Counts, seed: i
         asked = [request for request in requests if request.wants_result]
         for request in asked:
             check(gateway.results(request)["applied"] == 1, f"{request.body!r} has no result")
-        check(gateway.depth(DEAD_LETTERS) == 0, "there are dead letters")
+        gateway.check_no_dead_letters()
         # The share depends on the speed of the machine, so the bound is low.
         check(busy_kills >= counts.till_kills // 10, f"only {busy_kills} kills interrupted work")
         check(set(till.proxy.faults) == set(Fault), f"the only faults were {till.proxy.faults}")
@@ -58,6 +58,7 @@ def survives_crashes(program: Program, gateway: Gateway, counts: Counts, seed: i
         # No request waits, so the till has nothing new to send.
         till.restore()
         till.expect_error("restored")
+        gateway.check_shown_as_restored(till.name)
         till.check_ledger(requests[:1])
         check_replies(gateway.drain(REPLIES), [])
     return (

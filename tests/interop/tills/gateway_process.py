@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from contextlib import closing
 from dataclasses import dataclass
@@ -16,8 +17,12 @@ REPLIES = "DEV.QUEUE.1"
 SMALL_QUEUE = "DEV.SMALL"
 SMALL_QUEUE_DEPTH = 2
 DEAD_LETTERS = "DEV.DEAD.LETTER.QUEUE"
+# The gateway itself refuses the old state of a native device, and words that differently.
+RESTORED = "restored|stored state that does not match"
+# The delivery limit of the devices whose names start with SHOP.
+DELIVERIES_MAX = 2
 
-CONFIG = """
+CONFIG = f"""
 [queue_manager]
 listen = "127.0.0.1:0"
 mqsc = ["queues.mqsc"]
@@ -28,6 +33,11 @@ require_token = true
 # To the gateway, a proxy that drops a response looks like a device that crashes on the message.
 deliveries_max = 0
 message_bytes_max = 10000000
+
+[[class]]
+name = "shops"
+pattern = "SHOP*"
+deliveries_max = {DELIVERIES_MAX}
 
 [admin]
 listen = "127.0.0.1:0"
@@ -109,13 +119,20 @@ class Gateway:
         return (self.folder / f"{device}.token").read_text().split()[1]
 
     def request(
-        self, device: str, count: int, *, reply_to: str = REPLIES, wants_result: bool = True
+        self,
+        device: str,
+        count: int,
+        *,
+        reply_to: str = REPLIES,
+        wants_result: bool = True,
+        shop: str = "",
+        padding: int = 0,
     ) -> list[Request]:
         """Put requests whose text and property need escaping in a URL or header."""
         first = self._request_count
         self._request_count += count
-        bodies = [f"sale {number} für 5 €" for number in range(first, first + count)]
-        shop = f"Süd & Co+{first}=100%"
+        bodies = [f"sale {number} für 5 €" + "." * padding for number in range(first, first + count)]
+        shop = shop or f"Süd & Co+{first}=100%"
         options = ["--persistent", "--reply-to", reply_to, "--property", f"shop={shop}"]
         if wants_result:
             options += ["--property", "mqe_result=true"]
@@ -130,9 +147,22 @@ class Gateway:
         queues = json.loads(self.command("queues", "list", "--json"))
         return next(int(found["depth"]) for found in queues if found["name"] == queue)
 
+    def check_no_dead_letters(self) -> None:
+        check(self.depth(DEAD_LETTERS) == 0, "there are dead letters")
+
+    def check_shown_as_restored(self, device: str) -> None:
+        """Check that `status` and `devices show` tell the operator why the device has stopped."""
+        for arguments in (["status"], ["devices", "show", device]):
+            # `status` fails when it reports a problem.
+            output = run([self._program, *arguments], self.folder, may_fail=True)
+            lines = [line for line in output.splitlines() if re.search(RESTORED, line)]
+            is_shown = any(device in arguments or device in line for line in lines)
+            check(is_shown, f"`{' '.join(arguments)}` does not show {device} as restored:\n{output}")
+
     def waiting(self, device: str) -> int:
         """Return the number of messages that the device has not confirmed."""
-        return int(self._query(f"/devices/{device}")["waiting"])
+        found = self._query(f"/devices/{device}")
+        return int(found["waiting"] + found["in_doubt"])
 
     def results(self, request: Request) -> Any:
         return self._query(f"/deliveries/{request.message_id}")["results"]

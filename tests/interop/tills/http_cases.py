@@ -54,6 +54,7 @@ def copy_of_running_till_is_detected(program: Program, gateway: Gateway) -> None
         # Restarting must not clear the error.
         for _ in range(2):
             till.expect_error("restored")
+        gateway.check_shown_as_restored(till.name)
         check_replies(gateway.drain(REPLIES), requests)
 
 

@@ -30,6 +30,8 @@ class Program:
     command: list[str]
     is_http: bool
     trust: Callable[[Path], dict[str, str]] = lambda ca: {}
+    proxy_login: tuple[str, str] | None = ("till", "secret")
+    """The user and password for a forward proxy, if the library takes them in its URL."""
 
 
 def install_python(folder: Path) -> Program:
@@ -74,7 +76,7 @@ def install_java(folder: Path) -> Program:
 
     # A killed JVM leaves its temporary files behind, among them a copy of SQLite.
     options = [*QUICK_START, "-XX:-UsePerfData", f"-Djava.io.tmpdir={folder}"]
-    return Program(["java", *options, "-cp", classpath, "Till"], is_http=True, trust=trust)
+    return Program(["java", *options, "-cp", classpath, "Till"], is_http=True, trust=trust, proxy_login=None)
 
 
 def install_rust(built: Path) -> Program:

@@ -1,4 +1,4 @@
-"""Runs the till of one language against a real gateway, through kills and network faults.
+"""Runs the till of one language against a real gateway, through kills, proxies, and network and disk faults.
 
 The seed fixes the random choices, but not the timing of the processes. With MQE_KEEP=1, the directory of a
 failed run is kept.
@@ -11,16 +11,24 @@ import os
 import shutil
 import sys
 import tempfile
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 import crashes
 import downloads
 import http_cases
+import local_faults
 import packages
+import proxy_cases
 from gateway_process import Gateway
+from proxy_servers import nginx, tinyproxy
 from support import ROOT, Failure, check, run
+from till_process import Till
 
 GUIDE = ROOT / "gateway/docs/guide/device-libraries.md"
+CONCURRENT_CASES = 6
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -55,9 +63,36 @@ def install(arguments: argparse.Namespace, folder: Path) -> packages.Program:
     return packages.install_rust(arguments.rust_till.resolve())
 
 
+def run_with_proxies(program: packages.Program, gateway_program: Path, folder: Path) -> None:
+    """Run the cases concurrently, each with its own gateway, because they mostly wait for a back-off."""
+
+    def run_case(case: Callable[[Till, Gateway], None], forward_proxy: int | None) -> None:
+        name = f"{case.__name__}-{'tinyproxy' if forward_proxy else 'nginx'}"
+        try:
+            with ExitStack() as stack:
+                gateway = stack.enter_context(Gateway(gateway_program, folder / name))
+                port = stack.enter_context(nginx(gateway, is_http=program.is_http))
+                till = stack.enter_context(
+                    Till(program, gateway, "SHOP1", nginx=port, forward_proxy=forward_proxy)
+                )
+                case(till, gateway)
+                gateway.check_no_dead_letters()
+        except Failure as failure:
+            raise Failure(f"{name}: {failure}") from failure
+        print(f"ok: {name}", flush=True)
+
+    login = program.proxy_login
+    with tinyproxy(folder / "tinyproxy", login) as port, ThreadPoolExecutor(CONCURRENT_CASES) as pool:
+        runs = [pool.submit(run_case, case, None) for case in local_faults.CASES]
+        runs += [pool.submit(run_case, case, proxy) for case in proxy_cases.CASES for proxy in (port, None)]
+        for finished in runs:
+            finished.result()
+
+
 def run_scenarios(arguments: argparse.Namespace, folder: Path) -> None:
     gateway_program = arguments.gateway.resolve()
     program = install(arguments, folder / "installed")
+    run_with_proxies(program, gateway_program, folder)
     counts = crashes.FULL if arguments.full else crashes.SHORT
     with Gateway(gateway_program, folder / "plain") as gateway:
         print("ok:", crashes.survives_crashes(program, gateway, counts, arguments.seed), flush=True)

@@ -42,8 +42,10 @@ def environment(**added: str) -> dict[str, str]:
     return {**kept, "MQE_SYSTEM_CONFIG": "", "PYTHONDONTWRITEBYTECODE": "1", **added}
 
 
-def run(command: Sequence[str | Path], folder: Path, stdin: str = "", **variables: str) -> str:
-    """Run a command that must succeed, and return its output."""
+def run(
+    command: Sequence[str | Path], folder: Path, stdin: str = "", *, may_fail: bool = False, **variables: str
+) -> str:
+    """Run a command that must succeed unless `may_fail` is set, and return its output."""
     done = subprocess.run(
         command,
         cwd=folder,
@@ -54,5 +56,7 @@ def run(command: Sequence[str | Path], folder: Path, stdin: str = "", **variable
         timeout=5 * DEADLINE_SECONDS,
         check=False,
     )
-    check(done.returncode == 0, f"{' '.join(map(str, command))} failed:\n{done.stdout}{done.stderr}")
+    check(
+        may_fail or done.returncode == 0, f"{' '.join(map(str, command))} failed:\n{done.stdout}{done.stderr}"
+    )
     return done.stdout

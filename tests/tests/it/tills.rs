@@ -8,7 +8,7 @@ use integration_tests::tools;
 
 use crate::GATEWAY;
 
-const SUITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/interop/tills/suite.py");
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/interop/tills");
 /// The suite has a deadline for each of its steps, so this is only a last resort.
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 
@@ -32,11 +32,23 @@ fn rust_till_is_exact() {
     run_suite(&["--language", "rust", "--rust-till", env!("CARGO_BIN_EXE_till-under-test")]);
 }
 
+#[suite::tools]
+#[test]
+fn curl_and_wget_never_keep_a_cut_or_joined_download() {
+    tools::require_programs(&["curl", "wget", "nginx"]);
+    run_script("resumption.py", &[]);
+}
+
 fn run_suite(arguments: &[&str]) {
+    tools::require_programs(&["nginx", "tinyproxy", "prlimit"]);
+    run_script("suite.py", arguments);
+}
+
+fn run_script(name: &str, arguments: &[&str]) {
     let python = tools::program("python3");
     let folder = process::folder();
     let mut command = Command::new(python);
-    command.args(["-B", SUITE, "--gateway", GATEWAY]).args(arguments);
+    command.args(["-B", &format!("{SCRIPTS}/{name}"), "--gateway", GATEWAY]).args(arguments);
     if tools::is_full_run() {
         command.arg("--full");
     }
