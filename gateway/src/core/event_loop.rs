@@ -351,6 +351,9 @@ impl Core {
         if maintain || self.stopped {
             self.stores.area.save_last_seen(&mut turn.batch);
         }
+        if self.stopped {
+            self.stores.area.save_downloads(&mut turn.batch);
+        }
         if maintain {
             // The copying may be blocked for a long time.
             self.copies.clear_cache();

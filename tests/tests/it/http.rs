@@ -279,11 +279,15 @@ fn unsettled_poison_message_is_isolated() {
 
 #[test]
 fn all_openapi_operations_are_served() {
-    let service = start("[devices]\nrequire_token = true\n");
+    let mut service = start("[devices]\nrequire_token = true\n");
     let file: Value = serde_json::from_str(&call(&service, "GET /v1/openapi.json", &[], "").body).unwrap();
     let paths = file["paths"].as_object().unwrap();
     assert_eq!(paths.len(), 11);
-    for (path, operations) in paths {
+    for (index, (path, operations)) in paths.iter().enumerate() {
+        if index == paths.len() / 2 {
+            // This resets the limit on failed logins.
+            kill_and_restart(&mut service);
+        }
         for method in operations.as_object().unwrap().keys() {
             let request = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));
             assert_eq!(call(&service, &request, &[], "").status, 401, "{request}");

@@ -158,6 +158,25 @@ fn unchanged_message_resumes_with_any_condition_also_after_a_restart() {
 }
 
 #[test]
+fn incomplete_download_can_be_cancelled_after_clean_restarts() {
+    let mut gateway = gateway("");
+    for (last_range, is_killed, outcome) in [("0-9", false, "is cancelled"), ("10-", true, "too late")] {
+        let id = put(&gateway, "DEV_1", &text(LONG), &[]);
+        assert_eq!(next(&gateway, &["Range: bytes=0-9"]).status, 206);
+        gateway.stop();
+        gateway.restart();
+        assert_eq!(next(&gateway, &[&format!("Range: bytes={last_range}")]).status, 206);
+        if is_killed {
+            gateway.kill();
+        } else {
+            gateway.stop();
+        }
+        gateway.restart();
+        succeeds(&gateway, &format!("deliveries cancel {id} --yes"), outcome);
+    }
+}
+
+#[test]
 fn download_without_a_delivery_record_can_be_cancelled_until_its_last_byte() {
     let gateway = gateway("");
     for (range, outcome) in [("0-9", "is cancelled"), ("0-", "too late")] {

@@ -42,6 +42,7 @@
 //! | `dI` | identities of the store, each with the first start that used it |
 //! | `dN` | the next device number |
 //! | `eL` number id | empty; the message counts as a dead letter, but has not been read yet |
+//! | `eP` number id | an incomplete download at a clean shutdown: the number of that start, its length and its position |
 //! | `eS` number | the evidence with which the device's library has reported that it has stopped |
 
 use bytes::Buf;
@@ -88,6 +89,7 @@ pub(crate) const ORPHAN_COUNTERS: &[u8] = b"dE";
 pub(crate) const IDENTITIES: &[u8] = b"dI";
 pub(crate) const NEXT_NUMBER: &[u8] = b"dN";
 pub(crate) const UNREAD_LETTER: &[u8] = b"eL";
+pub(crate) const DOWNLOAD: &[u8] = b"eP";
 pub(crate) const STOPPED: &[u8] = b"eS";
 
 pub(crate) fn device(name: &DeviceName) -> Vec<u8> {
@@ -120,6 +122,10 @@ pub(crate) fn group_members(chunk: u32, group: &DeviceName) -> Vec<u8> {
 
 pub(crate) fn unread_letter(number: DeviceNumber, id: Id) -> Vec<u8> {
     [UNREAD_LETTER, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
+}
+
+pub(crate) fn download(number: DeviceNumber, id: Id) -> Vec<u8> {
+    [DOWNLOAD, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
 }
 
 pub(crate) fn stopped(number: DeviceNumber) -> Vec<u8> {

@@ -1,16 +1,17 @@
 //! The progress of messages that devices download in ranges (exactly-once.md#downloads).
 //!
-//! Nothing here is stored. Without its progress, a message is in doubt like any other.
+//! It is stored only at a clean shutdown. Without its progress, a message is in doubt like any other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use store::Id;
+use bytes::Buf;
+use store::{Commit, Id, Recovered};
 
 use super::Messages;
 use super::outcome::Outcome;
 use super::queue::Entry;
 use super::tracking::CopyState;
-use crate::area::common::{DeviceNumber, Table};
+use crate::area::common::{DeviceNumber, Table, keys};
 use crate::area::registry::Recipient;
 use crate::frame::download::GoneCause;
 
@@ -188,6 +189,33 @@ fn cause_of(state: CopyState) -> Option<GoneCause> {
 }
 
 impl Messages {
+    /// Stores the incomplete downloads at the end of a start, after which no further byte may be permitted.
+    pub(crate) fn save_downloads(&self, start: u32, commit: &mut Commit) {
+        for (&(number, id), Download { view, .. }) in &self.downloads.open {
+            if self.downloads.is_incomplete(number, id) {
+                let fields = [start, view.length, view.position];
+                commit.set(keys::download(number, id), fields.map(u32::to_be_bytes).concat());
+            }
+        }
+    }
+
+    /// Restores those of the previous start. Any start since, as of an older version, may have completed the others.
+    pub(super) fn recover_downloads(&mut self, recovered: &Recovered, start: u32, commit: &mut Commit) {
+        for (key, value) in recovered.keyed.iter().filter(|(key, _)| key.starts_with(keys::DOWNLOAD)) {
+            commit.remove(key.clone());
+            let mut fields = &value[..];
+            if let Some((number, id)) =
+                keys::parse_numbered(key).map(|(number, id)| (number, Id::from_u64(id)))
+                && let [Ok(saved_at), Ok(length), Ok(offset)] = [(); 3].map(|()| fields.try_get_u32())
+                && start.checked_sub(1) == Some(saved_at)
+                && !recovered.restored
+                && self.mailboxes[number].doubt(id).is_some()
+            {
+                self.downloads.apply(number, id, DownloadStep::Requested { length, offset });
+            }
+        }
+    }
+
     /// Returns a message that was sent to the device and is not settled.
     pub(crate) fn downloadable(&self, number: DeviceNumber, id: Id) -> Result<Entry, GoneCause> {
         let mailbox = &self.mailboxes[number];

@@ -139,6 +139,7 @@ impl Messages {
             self.tracking.recover_staged(prepared)?;
         }
         self.recover_unread_letters(recovered, &mut tx)?;
+        self.recover_downloads(recovered, batch.start(), &mut tx);
         self.recover_kept(&mut tx);
         self.expiry.delay_first_sweep(self.now.instant + self.settings.sweep_every);
         self.record_identity(batch.start(), &mut tx);

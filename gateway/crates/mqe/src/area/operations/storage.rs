@@ -32,6 +32,16 @@ impl Area {
         self.messages.relocate(moved)
     }
 
+    /// Stores which downloads are incomplete, so that they can still be withdrawn after a restart. Call it in the last turn.
+    #[doc(hidden)]
+    pub fn save_downloads(&mut self, batch: &mut Batch) {
+        if !self.messages.is_low_on_disk() {
+            let mut commit = Commit::default();
+            self.messages.save_downloads(batch.start(), &mut commit);
+            batch.commit(commit);
+        }
+    }
+
     /// Stores the devices' last-seen times. Call it periodically and before shutdown. No response waits for
     /// this write.
     pub fn save_last_seen(&mut self, batch: &mut Batch) {
