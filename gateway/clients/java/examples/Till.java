@@ -7,7 +7,7 @@ import mqe.device.OutgoingMessage;
 
 public class Till {
     public static void main(String[] args) throws Exception {
-        DeviceOptions options = new DeviceOptions(args[0], args[1]).token(System.getenv("MQE_TOKEN"));
+        DeviceOptions options = new DeviceOptions(args[0], args[1]).token(System.getenv("MQE_TOKEN")).proxy(System.getenv("MQE_PROXY"));
         try (Connection db = DriverManager.getConnection("jdbc:sqlite:" + args[2])) {
             JdbcStorage storage = new JdbcStorage(db);
             storage.execute("CREATE TABLE IF NOT EXISTS ledger (body TEXT, shop TEXT)");
