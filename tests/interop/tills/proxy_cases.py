@@ -65,6 +65,7 @@ def broken_links_are_not_failed_deliveries(till: Till, gateway: Gateway) -> None
     till.start()
     till.wait_until_done(requests[-1])
     while set(till.proxy.faults) != set(Fault):
+        check(len(requests) < 100, f"the only faults were {till.proxy.faults}")
         requests += gateway.request(till.name, 4)
         till.wait_until_done(requests[-1])
     till.check_ledger(requests)
