@@ -96,6 +96,9 @@ class FakeGateway(ThreadingHTTPServer):
         return [line for line, _ in self.requests if part in line]
 
     def perform(self, line, headers, body):
+        if line.startswith("HEAD") and line.endswith("/body"):
+            is_known = any(f"/{message['Mq-Uid']}/" in line for message in self.messages)
+            return response(200, {"Mq-Uid": "a"}) if is_known else response(404).partition(b"{")[0]
         if line.startswith("HEAD"):
             return response(200, {"Content-Type": "application/json"})
         if "/incarnations" in line:
@@ -143,7 +146,7 @@ class Handler(BaseHTTPRequestHandler):
             return
         sent = override or data
         self.wfile.write(sent.replace(b"Mq-Gateway: 1\r\n", b"") if self.server.is_older else sent)
-        self.close_connection = isinstance(sent, Cut)
+        self.close_connection = isinstance(sent, Cut) or self.path.startswith("http:")
         if isinstance(override, Stall):
             self.rfile.read()
 

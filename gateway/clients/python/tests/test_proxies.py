@@ -1,5 +1,6 @@
 """Tests that only the gateway's own responses decide anything, and the requests that a proxy needs."""
 
+import sys
 import threading
 
 from fake_gateway import TIMEOUT, DeviceTest, page, response
@@ -79,7 +80,8 @@ class ProxyTest(DeviceTest):
     def test_failure_of_a_handler_is_reported(self):
         self.gateway.add("a")
         self.assertRaises(ZeroDivisionError, self.device.receive, lambda message: 1 / 0, TIMEOUT)
-        self.assertEqual(len(self.gateway.lines("/a/failed")), 1)
+        self.assertRaises(SystemExit, self.device.receive, lambda message: sys.exit(1), TIMEOUT)
+        self.assertEqual(len(self.gateway.lines("/a/failed")), 2)
 
     def test_refused_put_is_sent_again_once_with_a_new_token(self):
         self.gateway.overrides["/queues/"] = [response(403, reason=2035)]

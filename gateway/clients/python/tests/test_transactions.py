@@ -17,7 +17,7 @@ from unittest import mock
 
 from fake_gateway import TIMEOUT, DeviceTest
 
-from mqe_device import Device, InUseError, TransactionError, Wait
+from mqe_device import Device, InUseError, Reject, Release, TransactionError, Wait
 
 EXAMPLE = Path(__file__).resolve().parents[1] / "examples/asyncio_till.py"
 
@@ -169,6 +169,37 @@ class RetryTest(FileTest):
         self.db.execute("CREATE TABLE files (data)")
         self.db.execute("PRAGMA max_page_count = 20")
         self.assert_held_until(store, lambda: self.db.execute("PRAGMA max_page_count = 1000"))
+
+    def test_full_database_behind_another_exception(self):
+        group = Exception()
+        group.exceptions = (KeyError(), sqlite3.OperationalError("database or disk is full"))
+        errors = []
+        for decision in (Reject(), Release(), RuntimeError()):
+
+            def store(message, decision=decision):
+                if errors:
+                    raise decision from errors[0]
+                self.record(message)
+
+            errors.append(group)
+            self.reset()
+            self.assert_held_until(store, errors.clear)
+
+    def test_held_message_that_an_operator_removes_is_not_handled(self):
+        def store(message):
+            if len(self.gateway.messages) == 2:
+                del self.gateway.messages[0]
+                raise Wait
+            self.record(message)
+
+        for is_older in (False, True):
+            self.reset()
+            self.gateway.is_older = is_older
+            self.gateway.add("a")
+            self.gateway.add("b")
+            with mock.patch("mqe_device._link.Backoff.wait"):
+                self.device.receive(store, TIMEOUT)
+            self.assertEqual(self.ledger(), ["b"])
 
     def test_reader_that_blocks_the_commit(self):
         def store(message):

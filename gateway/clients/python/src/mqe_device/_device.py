@@ -209,6 +209,9 @@ class Device:
         deadline = _deadline(timeout)
         with self._operation():
             stops = self._stops
+            with suppress(Unavailable), database_outages():
+                if self._store.has_unreported_acceptance():
+                    self._checkpoint()
             while True:
                 self._settle()
                 self._send_some()
@@ -342,7 +345,7 @@ class Device:
             return None
         held = self._held
         self._held = None
-        if held is not None and self._inbox.has_body(held):
+        if held is not None and self._inbox.has_body(held) and not self._is_withdrawn(held.message):
             return held
         try:
             if not self._is_checked:
@@ -355,6 +358,12 @@ class Device:
             return None
         self._receiving.reset()
         return delivery
+
+    def _is_withdrawn(self, message: Message) -> bool:
+        """Return whether the gateway is known to have removed a held message, or made it a dead letter."""
+        with suppress(Unavailable):
+            return self._link.request("HEAD", f"{_message_path(message.uid)}/body").status in (404, 410)
+        return False
 
     def _is_new(self, message: Message) -> bool:
         with suppress(Unavailable), database_outages():
@@ -377,8 +386,7 @@ class Device:
                 raise Reject
             else:
                 is_called = True
-                with self._store.handling(message.uid):
-                    call_handler(handler, self._inbox.with_file(delivery))
+                self._call(handler, delivery)
                 self._settlement = _Settlement("DELETE", path)
                 self._is_checked = False
         except Reject as rejection:
@@ -392,8 +400,8 @@ class Device:
             self._hold(delivery)
             self._receiving.wait(wait.seconds)
             return False
-        except Exception as error:
-            if is_temporary(error):
+        except (Exception, SystemExit) as error:
+            if isinstance(error, Exception) and is_temporary(error):
                 self._hold(delivery)
                 _postpone(self._receiving, "store a message", Unavailable(f"{type(error).__name__}: {error}"))
                 return False
@@ -405,6 +413,16 @@ class Device:
             raise
         self._inbox.discard(delivery.digest)
         return is_called
+
+    def _call(self, handler: Callable[[Message], object], delivery: Delivery) -> None:
+        try:
+            with self._store.handling(delivery.message.uid):
+                call_handler(handler, self._inbox.with_file(delivery))
+        except (Reject, Release) as decision:
+            # A handler that declines after any error must not give up a good message for a full disk.
+            if is_temporary(decision):
+                raise Unavailable(str(decision.__cause__ or decision.__context__)) from decision
+            raise
 
     def _hold(self, delivery: Delivery) -> None:
         self._held = delivery

@@ -41,7 +41,10 @@ class ForeignPage(Unavailable):
 
     def __init__(self, response: Response) -> None:
         retry_after = response.unavailable().retry_after
-        super().__init__(f"HTTP {response.status} from a proxy, or a node that is not active", retry_after)
+        cause = ", or a node that is not active"
+        if response.status == 413:
+            cause = "; raise its limit on a request, such as client_max_body_size in nginx"
+        super().__init__(f"HTTP {response.status} from a proxy{cause}", retry_after)
         # A proxy's 5xx can follow a request that it has passed on.
         self.may_have_arrived = response.status >= 500
 
@@ -89,7 +92,7 @@ class Response:
     def resembles_gateway(self) -> bool:
         """Judge by its form, for a gateway up to version 0.1.14, which does not mark its responses."""
         if self.status >= 400:
-            return self.is_json() and isinstance(self.field("error"), str)
+            return self.is_json() and (not self.body or isinstance(self.field("error"), str))
         if self.status in (201, 204):
             return self.is_json() or "content-type" not in self.headers
         return "mq-uid" in self.headers

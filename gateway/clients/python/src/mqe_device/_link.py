@@ -81,6 +81,10 @@ class Link:
         self._device_path = "/v1/devices/" + quote(device_id, safe="")
         self.set_token(token)
         self._proxy, self._proxy_headers = _parse_proxy(proxy) if proxy else (None, {})
+        # A proxy that forwards each request itself may close any connection without notice.
+        self._is_forwarded = self._proxy is not None and self._tls is None
+        # Whether the current node has answered the probe, and every request since.
+        self._is_proven = False
         # Whether the current node marks its responses.
         self._is_marked = False
         self._connection: HTTPConnection | None = None
@@ -121,6 +125,7 @@ class Link:
         try:
             response = self._exchange(connection, method, self._device_path + path, headers, body)
         except Unavailable:
+            self._is_proven = False
             self.close()
             raise
         if not ("mq-gateway" in response.headers if self._is_marked else response.resembles_gateway()):
@@ -131,7 +136,10 @@ class Link:
         if response.stream is not None:
             # Other requests open a second connection until the stream is released.
             self._connection = None
-            self._lent = connection
+            self._lent = None if self._is_forwarded else connection
+        elif self._is_forwarded:
+            self.close()
+        self._is_proven &= response.status < 500
         # One 503 may only mean a full queue, which is no reason to leave the node.
         if response.status == 421 or (response.status >= 500 and self._was_unavailable):
             self._leave_node()
@@ -183,6 +191,7 @@ class Link:
     def _leave_node(self) -> None:
         self.close()
         self._lent = None
+        self._is_proven = False
         self._addresses.append(self._addresses.pop(0))
 
     def _open(self, address: str) -> HTTPConnection:
@@ -193,6 +202,8 @@ class Link:
             connection = HTTPSConnection(self._proxy or host, timeout=CONNECT_SECONDS, context=self._tls)
             if self._proxy:
                 connection.set_tunnel(host, headers=self._proxy_headers)
+        if self._is_forwarded and self._is_proven:
+            return connection
         try:
             # A request without an effect finds a standby or frozen node before an outcome can be in doubt.
             response = self._exchange(connection, "HEAD", "/v1/openapi.json", {}, b"")
@@ -202,13 +213,16 @@ class Link:
             connection.close()
             raise
         self._is_marked = "mq-gateway" in response.headers
+        self._is_proven = True
+        if self._is_forwarded:
+            connection.close()
         return connection
 
     def _exchange(
         self, connection: HTTPConnection, method: str, path: str, headers: Mapping[str, str], body: bytes
     ) -> Response:
         prefix = urlsplit(self._addresses[0]).path
-        if self._proxy and self._tls is None:
+        if self._is_forwarded:
             prefix = self._addresses[0]
             headers = {**headers, **self._proxy_headers}
         timeout = CONNECT_SECONDS if method == "HEAD" else RESPONSE_SECONDS

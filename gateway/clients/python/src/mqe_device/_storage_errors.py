@@ -20,6 +20,10 @@ def is_temporary(error: BaseException | None) -> bool:
             return True
         if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
             return True
+        # An exception group, as of a task group.
+        members = getattr(error, "exceptions", None)
+        if isinstance(members, tuple) and any(map(is_temporary, members)):
+            return True
         error = error.__cause__ or error.__context__
     return False
 
