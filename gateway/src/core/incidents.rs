@@ -42,6 +42,7 @@ pub(crate) enum IncidentKind {
     UnwrittenBody,
     RepeatedOrder,
     OutrankedPut,
+    UnsettledBehindProxy,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

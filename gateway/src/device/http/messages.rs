@@ -26,7 +26,7 @@ use super::proxies::fit_headers;
 use super::range::{BodyRequest, Selection};
 use super::routes::Device;
 use super::session::{Call, Delivery, MessagePoll, REQUESTS_MAX, Reply, too_many_requests, unavailable};
-use crate::core::{DownloadSource, MemoryPermit, RefusedAction};
+use crate::core::{Command, DownloadSource, IncidentKind, Lane, MemoryPermit, RefusedAction};
 use crate::device::download::{Chunk, Download, DownloadError, Opened};
 use crate::device::metadata::Metadata;
 use crate::device::text::DevicePayload;
@@ -34,8 +34,8 @@ use crate::device::text::DevicePayload;
 /// The length above which the tag of a whole message has its digest, so that the client can resume it. Firmware that only receives
 /// short messages may have no space for such a tag.
 const RESUMABLE_BYTES: usize = 16 << 10;
-/// The delivery at which headers that are too long for a proxy make their message a dead letter.
-const LONG_HEADER_DELIVERIES: u8 = 7;
+/// The number of deliveries through a proxy from which a message evidently blocks its device.
+const BLOCKING_DELIVERIES: u8 = 7;
 
 /// Returns the path of a message's body.
 pub(in crate::device) fn body_path(device: DeviceId, uid: Uid) -> String {
@@ -110,17 +110,33 @@ pub(super) async fn next(
             }
         };
 
-        let is_too_long = !fit_headers(&headers, response.headers_mut()) && device.is_proxied;
-        if is_too_long && !request.is_resumption() && head.deliveries >= LONG_HEADER_DELIVERIES {
-            drop(response);
-            reject_long_headers(&device, head.uid).await?;
-            continue;
+        let fits = fit_headers(&headers, response.headers_mut());
+        if device.is_proxied && !request.is_resumption() && head.deliveries >= BLOCKING_DELIVERIES {
+            if !fits {
+                drop(response);
+                reject_long_headers(&device, head.uid).await?;
+                continue;
+            }
+            report_unsettled(&device, head.uid).await;
         }
         // Do not count the first delivery, because that would cost a write for every message.
         let may_count = head.resent && has_end && !device.is_proxied;
         connection.replace_redelivered(may_count.then_some((name, head.uid)));
         return Ok(response);
     }
+}
+
+/// Adds a problem to `status`, because the delivery limit cannot tell a failing program behind a proxy from a broken link.
+async fn report_unsettled(device: &Device, uid: Uid) {
+    let id = device.id;
+    let problem = format!(
+        "device {id} gets message {} again and again through a proxy without settling it, and later ones wait; \
+         see `mqe-gateway devices show {id}`",
+        uid.id
+    );
+    let incident = Command::Incident { kind: IncidentKind::UnsettledBehindProxy, problem };
+    // A core that has stopped has no status.
+    _ = device.sessions.server.core.connection().send(Lane::Control, incident).await;
 }
 
 /// Makes a message a dead letter whose headers a proxy evidently refuses, so that it blocks no later one.

@@ -31,9 +31,10 @@ fn only_a_reported_failure_counts_behind_a_proxy() {
     let service = start("[devices]\ndeliveries_max = 2\n");
     send(&service, "DEV_1", &["poison", "after"]);
     let next = || call(&service, "GET messages/next", &[VIA], "");
-    for _ in 0..6 {
+    for _ in 0..7 {
         assert_eq!(next().body, "poison");
     }
+    service.wait_until_problem("again and again through a proxy");
     for _ in 0..2 {
         let failed = format!("POST messages/{}/failed", next().header("mq-uid"));
         assert_eq!(call(&service, &failed, &[VIA], "").status, 204);
