@@ -1,10 +1,13 @@
 //! The plan of a rollout, and the rules by which it proceeds, pauses and ends (rollouts.md).
 
+mod brought;
+
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use self::brought::brought_failures;
 use super::error::{TrackingError, WAVES, WAVES_MAX};
 use super::release::{Audience, Release, Version};
 use super::wave_minimum::WaveMinimum;
@@ -338,11 +341,6 @@ impl Rollout {
         self.progress.is_provisional = self.halt_on_failures(counts, false) && !self.progress.is_watched;
     }
 
-    /// Returns the number of waves whose failures a resume has accepted.
-    pub(crate) fn accepted_waves(&self) -> u8 {
-        self.progress.accepted
-    }
-
     fn take_awaited_counts(&mut self) -> bool {
         self.progress.is_halted && std::mem::take(&mut self.progress.awaits_counts)
     }
@@ -372,30 +370,6 @@ impl Rollout {
             let failed = self.failures_in(wave, counts);
             self.is_too_many(failed, copies).then_some((wave, failed, copies))
         })
-    }
-
-    /// Does that if copies from or at a peer have failed. They belong to no wave, so this judges all devices that have been sent the
-    /// data. Only a new failure counts, because that number falls as devices leave or take later messages.
-    pub(crate) fn judge_brought(&self, counts: &[WaveCounts]) -> Option<(u8, u64, u64)> {
-        let failed = self.failures_with_brought(counts);
-        let copies = counts.iter().map(|wave| wave.copies + wave.brought).sum();
-        let has_new_failure = self.progress.tolerated_brought.is_some_and(|tolerated| failed > tolerated);
-        (has_new_failure && self.is_too_many(failed, copies)).then_some((
-            self.progress.released,
-            failed,
-            copies,
-        ))
-    }
-
-    /// Returns the failures of the copies from or at a peer, and if there are any, those of the waves that are judged too.
-    fn failures_with_brought(&self, counts: &[WaveCounts]) -> u64 {
-        let brought = brought_failures(counts).saturating_sub(self.progress.accepted_brought);
-        let judged = self.progress.accepted + 1..=self.progress.released;
-        if brought == 0 {
-            0
-        } else {
-            brought + judged.map(|wave| self.failures_in(wave, counts)).sum::<u64>()
-        }
     }
 
     /// Halts it if it has too many failures, and returns whether it has.
@@ -688,10 +662,6 @@ impl Rollout {
         self.progress.absences.clear();
         self.progress.wave_began_ms = now_ms;
     }
-}
-
-fn brought_failures(counts: &[WaveCounts]) -> u64 {
-    counts.iter().map(|wave| wave.brought_failed).sum()
 }
 
 fn counts_of(wave: u8, counts: &[WaveCounts]) -> WaveCounts {

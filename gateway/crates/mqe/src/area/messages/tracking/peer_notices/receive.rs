@@ -80,7 +80,7 @@ impl Messages {
             let msg_id = MsgId(put.msg_id);
             match content {
                 Content::Results { gateway, results } => {
-                    self.tracking.store_results(put, &sender, gateway, results)
+                    self.tracking.store_results(put, &sender, gateway, results);
                 }
                 Content::Decision { decision, .. } => {
                     if self.tracking.store_decision(put, &sender, &decision, now.wall_ms) {
