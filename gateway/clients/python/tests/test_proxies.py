@@ -3,7 +3,7 @@
 import sys
 import threading
 
-from fake_gateway import TIMEOUT, DeviceTest, page, response
+from fake_gateway import LOSE_REQUEST, TIMEOUT, DeviceTest, page, response
 
 from mqe_device import InvalidInputError, RestoredDatabaseError
 
@@ -52,6 +52,14 @@ class ProxyTest(DeviceTest):
             self.assertEqual(
                 [line.split()[0] for line in self.gateway.lines("/stopped")], ["POST", "POST", "DELETE"]
             )
+
+    def test_report_of_a_stop_outlasts_a_broken_link(self):
+        self.device.receive(self.record, 0)
+        self.open()
+        self.gateway.counter += 1
+        self.gateway.overrides["/stopped"] = [LOSE_REQUEST]
+        self.assertRaises(RestoredDatabaseError, self.device.receive, self.record, TIMEOUT)
+        self.assertEqual(len(self.gateway.lines("/stopped")), 2)
 
     def test_forward_proxy_gets_the_whole_url_and_its_own_credentials(self):
         self.open("http://gate.invalid:8080/mq", proxy=self.gateway.url.replace("//", "//shop:p%40ss@"))

@@ -40,6 +40,8 @@ BACKOFF_FIRST_SECONDS = 0.1
 PUTS_PER_TURN = 64
 # The longest sleep, after which the device checks for `stop` and for puts from other connections.
 PAUSE_SECONDS_MAX = 1.0
+# A device that has stopped makes no later request, so a broken link must not lose its report.
+STOP_REPORT_ATTEMPTS = 3
 
 _log = logging.getLogger("mqe_device")
 
@@ -291,7 +293,7 @@ class Device:
                     self._state()
                 yield
             except RestoredDatabaseError as error:
-                self._link.notify("/stopped", error.args[0])
+                self._link.notify("/stopped", error.args[0], STOP_REPORT_ATTEMPTS)
                 raise
 
     def _state(self) -> State:

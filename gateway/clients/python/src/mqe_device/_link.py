@@ -158,10 +158,12 @@ class Link:
             )
         return response
 
-    def notify(self, path: str, text: str = "") -> None:
+    def notify(self, path: str, text: str = "", attempts: int = 1) -> None:
         """Send a report that may be lost, and that an older gateway does not know."""
-        with suppress(Unavailable, DeviceError):
-            self.request("POST", path, None, text.encode())
+        for _ in range(attempts):
+            with suppress(Unavailable, DeviceError):
+                if self.request("POST", path, None, text.encode()).status < 500:
+                    return
 
     def abort(self) -> None:
         """Reset the connection. A close would count as a failed delivery of its last message."""
