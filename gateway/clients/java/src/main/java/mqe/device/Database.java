@@ -66,7 +66,11 @@ final class Database {
     }
 
     boolean isHandled(String uid) throws StorageException {
-        return !read(() -> storage.query("SELECT 1 FROM mqe_handled WHERE uid = ?", uid)).isEmpty();
+        return retrying(() -> isHandledWithoutRetry(uid));
+    }
+
+    boolean isHandledWithoutRetry(String uid) throws StorageException {
+        return !locked(() -> storage.query("SELECT 1 FROM mqe_handled WHERE uid = ?", uid)).isEmpty();
     }
 
     /** Stores a uid within the caller's transaction. */

@@ -195,7 +195,8 @@ final class Inbox {
             if (earlier != null && !earlier.equals(digest)) {
                 discard(earlier);
             }
-            if (message.isExpired() || database.isHandled(message.uid())) {
+            // The lookup only saves a download. The receiver repeats it, and can hold the message if the database is busy.
+            if (message.isExpired() || (response.stream != null && database.isHandled(message.uid()))) {
                 return new Delivery(message, digest, false);
             }
             if (response.stream == null) {

@@ -23,6 +23,8 @@ final class Link {
     static final Map<String, String> NO_HEADERS = Collections.emptyMap();
     static final byte[] NO_BODY = new byte[0];
 
+    /** Long properties exceed the header buffers of proxies. */
+    private static final Map<String, String> SEPARATE_PROPERTIES = Collections.singletonMap("Prefer", "mq-separate-properties");
     /** A longer body waits for "100 Continue", because an early refusal would otherwise look like a broken connection. */
     private static final int EXPECT_BYTES = 64 * 1024;
     private static final int WRITE_BYTES = 16 * 1024;
@@ -102,6 +104,22 @@ final class Link {
         }
     }
 
+    /** Returns whether the gateway itself responds to HEAD with 404 or 410. Tries each address once, and returns false in an outage. */
+    boolean isGone(String path) {
+        for (int left = options.addresses.size(); left > 0 && !isClosed(); left--) {
+            try {
+                int status = request("HEAD", path, SEPARATE_PROPERTIES, null).status;
+                if (status == 200 || status == 404 || status == 410) {
+                    return status != 200;
+                }
+            } catch (IOException | DeviceException e) {
+                LOG.log(Level.FINE, "cannot check " + path, e);
+            }
+            nextAddress();
+        }
+        return false;
+    }
+
     /** Makes one request for a path below the device's URL, and returns only a response of the gateway. */
     Response request(String method, String path, Map<String, String> headers, byte[] body) throws IOException, DeviceException {
         probe();
@@ -117,8 +135,7 @@ final class Link {
     Response get(String path, Map<String, String> headers, int waitSeconds) throws IOException, DeviceException {
         probe();
         Map<String, String> all = new HashMap<>(headers);
-        // Long properties exceed the header buffers of proxies.
-        all.put("Prefer", "mq-separate-properties");
+        all.putAll(SEPARATE_PROPERTIES);
         return requireGateways(exchange("GET", devicePath(path), all, null, waitSeconds));
     }
 

@@ -3,7 +3,6 @@ package mqe.device;
 import java.io.IOException;
 import java.util.Collections;
 import java.util.Map;
-import java.util.concurrent.TimeUnit;
 
 /** Polls for messages, handles each in a transaction, and then settles it. */
 final class Receiver {
@@ -15,6 +14,8 @@ final class Receiver {
     private final Sender sender;
     private final Link link;
     private final Inbox inbox;
+
+    private enum State { NEW, HANDLED, WITHDRAWN }
 
     Receiver(Database database, Outbox outbox, RestoreGuard guard, Sender sender, Link link, Inbox inbox) {
         this.database = database;
@@ -53,19 +54,28 @@ final class Receiver {
     private <E extends Exception> void process(Inbox.Delivery delivery, Handler<E> handler)
             throws E, DeviceException, InterruptedException {
         Message message = delivery.message;
+        Hold hold = new Hold(link, message.uid());
+        State state = state(message, hold);
+        link.clearLocalTrouble();
+        if (state == State.WITHDRAWN) {
+            return;
+        }
+
         String refusal;
         if (delivery.isCorrupt) {
             refusal = REJECT_CORRUPT;
-        } else if (database.isHandled(message.uid())) {
+        } else if (state == State.HANDLED) {
             refusal = null;
         } else if (message.isExpired()) {
             // The gateway repeats an expired message only in case it was handled. A release lets it expire.
             refusal = "/release";
         } else {
             Message whole = message.lacksProperties() ? link.retry(() -> inbox.fetchProperties(delivery)) : message;
-            Transaction ended = whole == null ? null : handle(delivery, whole, handler);
+            Transaction ended = whole == null ? null : handle(delivery, whole, handler, hold);
             link.clearLocalTrouble();
             if (ended == null) {
+                // A commit that seemed to fail may have added to the outbox.
+                sender.wake();
                 return;
             }
             refusal = ended.refusal();
@@ -81,19 +91,20 @@ final class Receiver {
     }
 
     /**
-     * Holds a message until the handler has committed, rejected or released it, because each fetch counts towards the delivery limit.
-     * Returns the last transaction, or null if the body must be downloaded again.
+     * Holds a message until the handler has committed, rejected or released it.
+     * Returns the last transaction, or null if the message is withdrawn or its body must be downloaded again.
      */
-    private <E extends Exception> Transaction handle(Inbox.Delivery delivery, Message message, Handler<E> handler)
+    private <E extends Exception> Transaction handle(Inbox.Delivery delivery, Message message, Handler<E> handler, Hold hold)
             throws E, StorageException {
-        long failures = 0;
         while (true) {
             try {
                 if (!inbox.provideFile(delivery)) {
                     return null;
                 }
             } catch (StorageException e) {
-                link.awaitStorage(e, ++failures);
+                if (!hold.awaitStorage(e)) {
+                    return null;
+                }
                 continue;
             }
 
@@ -103,29 +114,48 @@ final class Receiver {
                 guarded.<E>run(passed -> handler.handle(message, passed), transaction, message.uid());
             } catch (Throwable failure) {
                 if (!StorageFailures.isTemporary(failure)) {
-                    reportFailure(message, failure);
+                    reportFailure(message, failure, hold);
                     throw failure;
                 }
-                link.awaitStorage(failure, ++failures);
                 // The failure may have come after the commit.
-                if (database.isHandled(message.uid())) {
-                    return transaction;
+                State state = hold.awaitStorage(failure) ? state(message, hold) : State.WITHDRAWN;
+                if (state == State.NEW) {
+                    continue;
                 }
-                continue;
+                return state == State.HANDLED ? transaction : null;
             }
 
             int seconds = transaction.retrySeconds();
             if (seconds == 0) {
                 return transaction;
             }
-            failures = 0;
-            link.pause("the handler retries " + message.uid() + " after " + seconds + " s", TimeUnit.SECONDS.toMillis(seconds));
+            if (!hold.awaitRetry(seconds)) {
+                return null;
+            }
+        }
+    }
+
+    /** Looks a message up in the database, and holds it while that is busy. */
+    private State state(Message message, Hold hold) throws StorageException {
+        while (true) {
+            try {
+                return database.isHandledWithoutRetry(message.uid()) ? State.HANDLED : State.NEW;
+            } catch (StorageException | RuntimeException e) {
+                if (!StorageFailures.isTemporary(e)) {
+                    throw e;
+                }
+                if (!hold.awaitStorage(e)) {
+                    return State.WITHDRAWN;
+                }
+            }
         }
     }
 
     /** Makes a failure count towards the delivery limit, unless any other message would have failed too. */
-    private void reportFailure(Message message, Throwable failure) {
-        if (!(failure instanceof TransactionMisuse) && !StorageFailures.concernsDatabase(failure)) {
+    private void reportFailure(Message message, Throwable failure, Hold hold) {
+        if (failure instanceof TransactionMisuse || StorageFailures.concernsDatabase(failure)) {
+            hold.excuse();
+        } else {
             link.report("/messages/" + Syntax.encode(message.uid()) + "/failed", Link.NO_HEADERS, Link.NO_BODY);
         }
     }

@@ -25,7 +25,7 @@ final class Response {
     final BodyStream stream;
     /** False if the response was cut off, which HttpURLConnection does not report. */
     final boolean isComplete;
-    /** Whether HttpURLConnection has discarded the body. */
+    /** Whether the request was HEAD, or HttpURLConnection has discarded the body. */
     private final boolean isBodyHidden;
     private final Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
 
@@ -47,7 +47,7 @@ final class Response {
     /** Reads a response. */
     Response(HttpURLConnection connection, Waiter waiter, int timeoutMillis) throws IOException {
         status = connection.getResponseCode();
-        isBodyHidden = false;
+        isBodyHidden = connection.getRequestMethod().equals("HEAD");
         setHeaders(connection.getHeaderFields());
         if ((status == 200 || status == 206) && header("Mq-Sha256") != null && connection.getRequestMethod().equals("GET")) {
             body = new byte[0];
@@ -57,7 +57,7 @@ final class Response {
         }
         stream = null;
         body = readAll(status < 400 ? connection.getInputStream() : connection.getErrorStream());
-        boolean hasNoBody = status == 204 || status == 401 || connection.getRequestMethod().equals("HEAD");
+        boolean hasNoBody = status == 204 || status == 401 || isBodyHidden;
         boolean isChunked = "chunked".equalsIgnoreCase(header("Transfer-Encoding"));
         isComplete = hasNoBody || isChunked || number("Content-Length") == body.length;
     }

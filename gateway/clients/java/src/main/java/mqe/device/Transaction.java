@@ -98,7 +98,8 @@ public final class Transaction {
 
     /**
      * Rolls back when the handler returns, and calls it again with the same message. Later messages wait, and the outbox is still sent.
-     * The device holds the message meanwhile, so this does not count towards the gateway's delivery limit.
+     * The device holds the message meanwhile, so this does not count towards the gateway's delivery limit. It drops the message
+     * if the gateway has removed it or made it a dead letter, as it does after {@code in_doubt_seconds_max}.
      *
      * @param seconds the time until the next call, at least 1
      */

@@ -187,7 +187,7 @@ public class AndroidStorageTest {
         assertFalse(database.inTransaction());
         assertItems(storage.query("SELECT 1 FROM ledger"));
         assertItems(device.pending(9));
-        assertItems(gateway.requests("/messages/u1"));
+        assertItems(gateway.verdicts("u1"));
     }
 
     private void expectOnce(Handler<RuntimeException> handler) throws Exception {

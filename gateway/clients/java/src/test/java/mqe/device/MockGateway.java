@@ -43,13 +43,20 @@ final class MockGateway implements AutoCloseable {
     volatile int putBytesMax = 1 << 19;
     /** Omits the header Mq-Gateway, and the routes that came with it. */
     volatile boolean isOlder;
+    volatile Observer observer = request -> { };
     private final List<Request> requests = new CopyOnWriteArrayList<>();
     private final Map<String, Queue<String>> scripts = new ConcurrentHashMap<>();
+
+    /** Acts between a request and its response. */
+    interface Observer {
+        void observe(Request request) throws StorageException;
+    }
 
     static final class Request {
         final Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
         String line;
         String body;
+        int clientPort;
     }
 
     MockGateway() throws IOException {
@@ -109,6 +116,11 @@ final class MockGateway implements AutoCloseable {
         return requests.stream().filter(request -> request.line.contains(part)).collect(Collectors.toList());
     }
 
+    /** Returns the requests that settle a message or report its failure. */
+    List<Request> verdicts(String uid) {
+        return requests("/messages/" + uid).stream().filter(request -> !request.line.endsWith("/body")).collect(Collectors.toList());
+    }
+
     /** Returns each attempt at a put as "INCARNATION/SEQUENCE BODY". */
     List<String> puts() {
         return requests("/queues/").stream()
@@ -143,7 +155,9 @@ final class MockGateway implements AutoCloseable {
             DataInputStream in = new DataInputStream(new BufferedInputStream(socket.getInputStream()));
             while (true) {
                 Request request = read(in, socket.getOutputStream());
+                request.clientPort = socket.getPort();
                 requests.add(request);
+                observer.observe(request);
                 String response = respond(request);
                 if (response == null) {
                     // A long poll lasts until the client disconnects.
@@ -163,6 +177,8 @@ final class MockGateway implements AutoCloseable {
             }
         } catch (IOException e) {
             // The client has disconnected.
+        } catch (StorageException e) {
+            throw new AssertionError(e);
         }
     }
 
@@ -187,6 +203,9 @@ final class MockGateway implements AutoCloseable {
         }
         if (number != 0) {
             return response(201, "", "Mq-Incarnation: " + number);
+        }
+        if (line.startsWith("HEAD") && line.endsWith("/body")) {
+            return response(200, "", "Mq-Uid: " + line.split("/")[5]);
         }
         if (line.startsWith("HEAD")) {
             return response(200, "{}", JSON);

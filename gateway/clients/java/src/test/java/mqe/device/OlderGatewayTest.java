@@ -37,6 +37,14 @@ class OlderGatewayTest {
     }
 
     @Nested
+    class Holding extends HoldTest {
+        @Override
+        boolean isGatewayOlder() {
+            return true;
+        }
+    }
+
+    @Nested
     class Download extends DownloadTest {
         @Override
         boolean isGatewayOlder() {

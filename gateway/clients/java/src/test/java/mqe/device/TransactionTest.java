@@ -183,7 +183,7 @@ class TransactionTest extends Fixture {
         gateway.script("/next", ORDER);
         assertTrue(assertThrows(IllegalStateException.class, () -> device.run(handler)).getMessage().contains("SAVEPOINT"));
         assertTrue(connection.getAutoCommit());
-        assertItems(gateway.requests("/messages/u1"));
+        assertItems(gateway.verdicts("u1"));
     }
 
     private void expectRecovery() throws Exception {

@@ -93,7 +93,7 @@ class WaitingTest extends Fixture {
         runUntil((message, transaction) -> {
             throw new SQLException("[SQLITE_FULL]", null, 13);
         }, () -> hasTrouble("SQLITE_FULL"));
-        assertItems(gateway.requests("/messages/u1"));
+        assertItems(gateway.verdicts("u1"));
         assertNull(device.trouble());
     }
 
@@ -112,7 +112,7 @@ class WaitingTest extends Fixture {
             return seen("DELETE", 2).call();
         });
         assertItems(ledger(), "a", "b");
-        assertEquals(1, gateway.requests("/messages/u1").size());
+        assertEquals(1, gateway.verdicts("u1").size());
     }
 
     @Test
@@ -142,7 +142,7 @@ class WaitingTest extends Fixture {
             }
         }, seen("DELETE", 2));
         assertItems(ledger(), "short", "long");
-        assertEquals(1, gateway.requests("u2/body").size());
+        assertEquals(1, gateway.requests("GET /v1/devices/DEV%3A1/messages/u2/body").size());
     }
 
     private Connection otherConnection() throws Exception {

@@ -1,0 +1,58 @@
+package mqe.device;
+
+import java.util.concurrent.TimeUnit;
+
+/**
+ * The waits between the attempts at one message. The device keeps the message, because each fetch counts towards the delivery limit.
+ *
+ * <p>A wait returns false if the gateway has meanwhile removed the message or made it a dead letter.
+ */
+final class Hold {
+    private final Link link;
+    private final String uid;
+    private boolean isExcused;
+    private long failures;
+
+    Hold(Link link, String uid) {
+        this.link = link;
+        this.uid = uid;
+    }
+
+    /** Backs off after a failure of the device's storage. */
+    boolean awaitStorage(Throwable cause) {
+        excuse();
+        link.awaitStorage(cause, ++failures);
+        return isStillDue();
+    }
+
+    /** Waits for the delay that the handler has requested. */
+    boolean awaitRetry(int seconds) {
+        excuse();
+        failures = 0;
+        link.pause("the handler retries " + uid + " after " + seconds + " s", TimeUnit.SECONDS.toMillis(seconds));
+        return isStillDue();
+    }
+
+    /**
+     * Keeps this delivery from counting as failed when its connection closes, which a request for the body on that connection does.
+     * HttpURLConnection cannot reset or choose a connection, but reuses the one that became idle last.
+     */
+    void excuse() {
+        if (!isExcused) {
+            isExcused = true;
+            link.isGone(bodyPath());
+        }
+    }
+
+    private boolean isStillDue() {
+        boolean isGone = link.isGone(bodyPath());
+        if (link.isClosed()) {
+            throw new Link.Stopped();
+        }
+        return !isGone;
+    }
+
+    private String bodyPath() {
+        return "/messages/" + Syntax.encode(uid) + "/body";
+    }
+}
