@@ -214,6 +214,6 @@ public final class AndroidStorage implements Storage {
     }
 
     private static StorageException failure(String sql, SQLException cause) {
-        return new StorageException("the database failed in \"" + sql + "\": " + cause.getMessage(), cause);
+        return TemporaryFailures.note(new StorageException("the database failed in \"" + sql + "\": " + cause.getMessage(), cause));
     }
 }

@@ -116,6 +116,6 @@ public final class JdbcStorage implements Storage {
         if (guard != null) {
             guard.failed(failure);
         }
-        return failure;
+        return TemporaryFailures.note(failure);
     }
 }

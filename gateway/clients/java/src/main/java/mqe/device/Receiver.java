@@ -111,7 +111,7 @@ final class Receiver {
             GuardedTransaction guarded = new GuardedTransaction(database);
             Transaction transaction = new Transaction(outbox, guarded, true);
             try {
-                guarded.<E>run(passed -> handler.handle(message, passed), transaction, message.uid());
+                guarded.<E>run(passed -> Receiver.<E>call(handler, message, passed), transaction, message.uid());
             } catch (Throwable failure) {
                 if (!StorageFailures.isTemporary(failure)) {
                     reportFailure(message, failure, hold);
@@ -131,6 +131,24 @@ final class Receiver {
             }
             if (!hold.awaitRetry(seconds)) {
                 return null;
+            }
+        }
+    }
+
+    /** Calls the handler. If it gives up after its storage was full or busy, that failure is thrown instead. */
+    private static <E extends Exception> void call(Handler<E> handler, Message message, Transaction transaction)
+            throws E, StorageException {
+        try (TemporaryFailures caught = TemporaryFailures.watch()) {
+            try {
+                handler.handle(message, transaction);
+            } catch (Exception failure) {
+                if (!(failure instanceof TransactionMisuse || failure instanceof InterruptedException)) {
+                    caught.rethrow();
+                }
+                throw failure;
+            }
+            if (transaction.refusal() != null) {
+                caught.rethrow();
             }
         }
     }

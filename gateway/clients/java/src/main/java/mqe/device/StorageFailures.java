@@ -1,14 +1,18 @@
 package mqe.device;
 
+import java.io.IOException;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
+import java.util.regex.Pattern;
 
-/** Recognises SQLite's failures in a chain of causes, from JDBC or from Android. */
+/** Recognises a full disk and SQLite's failures in a chain of causes, from JDBC or from Android. */
 final class StorageFailures {
     /** A chain can be circular. */
     private static final int CAUSES_MAX = 32;
+    /** Java has no error code for a full disk. These are the texts of Unix, Android and Windows. */
+    private static final Pattern DISK_FULL = Pattern.compile("No space left on device|Dis[ck] quota exceeded|not enough space on the disk");
 
     /** The failures that concern the database rather than a statement. A full disk also appears as an I/O or open error. */
     private enum Kind {
@@ -34,7 +38,7 @@ final class StorageFailures {
     private StorageFailures() {
     }
 
-    /** Returns whether the database is full or busy, so that the same work can succeed later. */
+    /** Returns whether the disk is full, or the database full or busy, so that the same work can succeed later. */
     static boolean isTemporary(Throwable failure) {
         Kind kind = kind(failure);
         return kind != null && kind.isTemporary && !(failure instanceof TransactionMisuse);
@@ -56,6 +60,9 @@ final class StorageFailures {
 
     private static Kind kind(Throwable failure) {
         for (Throwable cause : chain(failure)) {
+            if (cause instanceof IOException && DISK_FULL.matcher(String.valueOf(cause.getMessage())).find()) {
+                return Kind.FULL;
+            }
             // Other databases use the same numbers for other errors.
             boolean isSqlite = cause instanceof SQLException && cause.toString().toLowerCase(Locale.ROOT).contains("sqlite");
             int code = isSqlite ? ((SQLException) cause).getErrorCode() & 0xff : 0;

@@ -147,6 +147,20 @@ public class AndroidStorageTest {
     }
 
     @Test
+    public void caughtFullDatabaseRejectsNothing() throws Exception {
+        database.execSQL("CREATE TABLE pictures (data UNIQUE)");
+        storage.query("PRAGMA max_page_count = 100");
+        AtomicInteger calls = new AtomicInteger();
+        expectOnce((message, transaction) -> {
+            book(message, transaction);
+            if (calls.incrementAndGet() == 1) {
+                assertThrows(StorageException.class, () -> storage.execute("INSERT INTO pictures SELECT ZEROBLOB(900000) UNION SELECT 1"));
+                transaction.reject(1);
+            }
+        });
+    }
+
+    @Test
     public void durabilityIsRestoredForEachTransaction() throws Exception {
         database.execSQL("PRAGMA synchronous = OFF");
         device.transaction(transaction -> assertEquals(2, Durability.level(storage)));

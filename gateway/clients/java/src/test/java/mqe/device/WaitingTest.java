@@ -15,6 +15,8 @@ import java.sql.SQLException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** The device holds a message while its storage is full or busy, or its handler asks for that. */
 class WaitingTest extends Fixture {
@@ -44,6 +46,55 @@ class WaitingTest extends Fixture {
         assertItems(ledger(), "a", "b");
         assertEquals(21, calls.get());
         assertItems(gateway.requests("/failed"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"reject", "release", "throw"})
+    void caughtFullDatabaseGivesNothingUp(String reaction) throws Exception {
+        storage.execute("CREATE TABLE pictures (data UNIQUE)");
+        storage.query("PRAGMA max_page_count = 30");
+        gateway.script("/next", message("u1", "a"));
+        runUntil((message, transaction) -> {
+            if (calls.incrementAndGet() == 3) {
+                storage.query("PRAGMA max_page_count = 1000");
+            }
+            try {
+                // SQLite undoes only this statement, and keeps the transaction open.
+                storage.execute("INSERT INTO pictures SELECT ZEROBLOB(200000) UNION SELECT 1");
+                record(message, transaction);
+            } catch (StorageException e) {
+                if (reaction.equals("reject")) {
+                    transaction.reject(1);
+                } else if (reaction.equals("release")) {
+                    transaction.release(0);
+                } else {
+                    throw new IOException("cannot save");
+                }
+            }
+        }, () -> seen("DELETE", 1).call() || seen("/u1/re", 1).call());
+        assertItems(ledger(), "a");
+    }
+
+    @Test
+    void caughtConstraintErrorCanReject() throws Exception {
+        storage.execute("CREATE TABLE pictures (data NOT NULL)");
+        gateway.script("/next", message("u1", "a"));
+        runUntil((message, transaction) -> {
+            assertThrows(StorageException.class, () -> storage.execute("INSERT INTO pictures VALUES (NULL)"));
+            transaction.reject(1);
+        }, seen("/reject", 1));
+    }
+
+    @Test
+    void fullDiskHoldsTheMessage() throws Exception {
+        gateway.script("/next", message("u1", "a"));
+        runUntil((message, transaction) -> {
+            if (calls.incrementAndGet() < 3) {
+                throw new IllegalStateException(new IOException("/receipts/1: No space left on device"));
+            }
+            record(message, transaction);
+        }, seen("DELETE", 1));
+        assertItems(ledger(), "a");
     }
 
     @Test
