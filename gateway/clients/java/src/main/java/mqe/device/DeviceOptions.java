@@ -79,6 +79,7 @@ public final class DeviceOptions implements Cloneable {
     /**
      * Sends every request through a forward HTTP proxy. The system's proxy settings are never used.
      * The proxy can read the token unless the addresses start with {@code https://}.
+     * If it requires a password, supply that with {@link java.net.Authenticator#setDefault}.
      *
      * @param url {@code http://HOST:PORT}, or null or empty for none
      * @return these settings
@@ -170,7 +171,7 @@ public final class DeviceOptions implements Cloneable {
 
     private static Proxy httpProxy(String url) {
         // The message omits the URL, which may contain a password.
-        String rule = "a proxy must be http://HOST:PORT, without a user or path";
+        String rule = "a proxy must be http://HOST:PORT, without a user or path; supply a password with java.net.Authenticator";
         URI uri;
         try {
             uri = new URI(url);

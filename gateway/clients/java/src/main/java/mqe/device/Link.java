@@ -5,6 +5,7 @@ import java.io.OutputStream;
 import java.net.HttpRetryException;
 import java.net.HttpURLConnection;
 import java.net.ProtocolException;
+import java.net.Proxy;
 import java.net.URI;
 import java.util.Collections;
 import java.util.HashMap;
@@ -290,7 +291,11 @@ final class Link {
         connection.setRequestMethod(method);
         current = connection;
         try {
-            return transfer(connection, body);
+            Response response = transfer(connection, body);
+            if (mayCloseUnannounced(response)) {
+                discardIdleConnection();
+            }
+            return response;
         } catch (HttpRetryException e) {
             // The JDK reports 401 to a streamed request in this way.
             return new Response(e.responseCode());
@@ -303,13 +308,36 @@ final class Link {
         }
     }
 
-    private HttpURLConnection configure(String path, Map<String, String> headers, int waitSeconds) throws IOException {
+    /** Returns whether a forward proxy has left open if it keeps the connection. Tinyproxy then closes it, perhaps after the next put. */
+    private boolean mayCloseUnannounced(Response response) {
+        boolean isForwarded = options.proxy.type() == Proxy.Type.HTTP && options.addresses.get(address).startsWith("http:");
+        boolean isAnnounced = response.header("Connection") != null || response.header("Proxy-Connection") != null;
+        return isForwarded && !isAnnounced && response.stream == null;
+    }
+
+    /** Takes the last connection out of HttpURLConnection's pool, and closes it. The JDK pools it even after "Connection: close". */
+    private void discardIdleConnection() {
+        try {
+            HttpURLConnection idle = open("/");
+            idle.connect();
+            idle.disconnect();
+        } catch (IOException e) {
+            LOG.log(Level.FINE, "the proxy has already closed the connection", e);
+        }
+    }
+
+    private HttpURLConnection open(String path) throws IOException {
         // A system proxy or the target of a redirect would get the token without being listed.
         URI uri = URI.create(options.addresses.get(address) + path);
         HttpURLConnection connection = (HttpURLConnection) uri.toURL().openConnection(options.proxy);
         connection.setInstanceFollowRedirects(false);
         connection.setUseCaches(false);
         connection.setConnectTimeout(options.timeoutMillis);
+        return connection;
+    }
+
+    private HttpURLConnection configure(String path, Map<String, String> headers, int waitSeconds) throws IOException {
+        HttpURLConnection connection = open(path);
         connection.setReadTimeout(options.timeoutMillis + waitSeconds * 1_000);
         if (options.tls != null) {
             ((HttpsURLConnection) connection).setSSLSocketFactory(options.tls);

@@ -43,6 +43,8 @@ final class MockGateway implements AutoCloseable {
     volatile int putBytesMax = 1 << 19;
     /** Omits the header Mq-Gateway, and the routes that came with it. */
     volatile boolean isOlder;
+    /** Ends each connection after one response, without notice, and so late that the client can send another request. */
+    volatile boolean closesLate;
     volatile Observer observer = request -> { };
     private final List<Request> requests = new CopyOnWriteArrayList<>();
     private final Map<String, Queue<String>> scripts = new ConcurrentHashMap<>();
@@ -171,6 +173,10 @@ final class MockGateway implements AutoCloseable {
                     response = response.replaceFirst("(?s)\r\n\r\n.*", "\r\n\r\n");
                 }
                 socket.getOutputStream().write(response.getBytes(StandardCharsets.UTF_8));
+                if (closesLate) {
+                    in.readByte();
+                    return;
+                }
                 if (!response.contains("\r\n\r\n") || response.contains("X-Truncated")) {
                     return;
                 }

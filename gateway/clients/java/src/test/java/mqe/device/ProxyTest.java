@@ -4,7 +4,9 @@ import static mqe.device.MockGateway.page;
 import static mqe.device.MockGateway.response;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -68,6 +70,18 @@ class ProxyTest extends Fixture {
         gateway.script("/incarnations", page(504), "HTTP/1.1 201 X");
         gateway.counter.incrementAndGet();
         device.flush();
+    }
+
+    @Test
+    void forwardProxyMayCloseEachConnection() throws Exception {
+        try (MockGateway target = new MockGateway()) {
+            gateway.closesLate = true;
+            reopen(options(target.url()).proxy(gateway.url()));
+            send("a", "b");
+            assertTrue(device.flush(20, TimeUnit.SECONDS));
+            assertItems(gateway.puts(), "2/1 a", "2/2 b");
+            assertItems(storage.query("SELECT * FROM mqe_reservations"));
+        }
     }
 
     @Test
