@@ -46,6 +46,14 @@ class ProxyTest extends Fixture {
     }
 
     @Test
+    void sizeLimitOfAProxyIsNamed() throws Exception {
+        reopen(options(gateway.url()).backoffMillis(3_000_000, 3_000_000));
+        gateway.script("/queues/", page(413));
+        send("a");
+        runUntil(this::record, () -> hasTrouble("client_max_body_size"));
+    }
+
+    @Test
     void unauthorizedPageIsNotConfirmedByAnother() throws Exception {
         gateway.script("/queues/", page(401));
         gateway.script("/messages/0/body", page(401));
