@@ -1,4 +1,4 @@
-//! What the listener does differently for a request that has passed an HTTP proxy (http.md#proxies).
+//! Detects requests that come through an HTTP proxy, and fits response headers to its buffer (http.md#proxies).
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Version, header};

@@ -1,4 +1,4 @@
-//! What a library needs behind a proxy, and its report that it has stopped. `interop/tills` runs the real proxies.
+//! Tests of the HTTP listener behind a proxy, and of the stop report. `interop/tills` runs real proxies.
 
 use super::*;
 use crate::groups::succeeds;
