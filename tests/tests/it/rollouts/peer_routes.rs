@@ -5,8 +5,10 @@ use integration_tests::peers::{add_peer, connect_peers, move_device, replace_pee
 use super::missed::wait_for_list;
 use super::peer_stops::{wait_until_cancelled, wait_until_suspended};
 use super::peer_waves::start_with_pilot;
-use super::peers::{answer, move_shop, start_peers, start_rollout};
-use super::replaced::{ONE_WAVE, wait_for_clean_status};
+use super::peers::{
+    SHORT_RETENTION, answer, move_shop, outlast_records, start_peers, start_peers_with, start_rollout,
+};
+use super::replaced::{ONE_WAVE, end, wait_for_clean_status};
 use super::versions::{put_with_options_at_peer, received};
 use super::*;
 
@@ -350,4 +352,98 @@ fn gateway_with_suspended_copies_cannot_become_a_hub() {
     replace_peers_with_sharding(new);
     new.restart();
     assert_eq!(wait_for_list(new, "SHOP2"), ["list"]);
+}
+
+#[test]
+fn brought_failure_stands_in_the_peers_own_rollout_whatever_becomes_of_its_shop() {
+    for event in ["stays", "moves on", "goes back", "moves on and returns", "takes another", "is removed"] {
+        let mut peers = start_peers_with(SHORT_RETENTION);
+        let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
+        let [old, new] = &mut peers.gateways;
+        let first = put_with_options_at_peer(old, "PRICES", "list", &format!("{RETAIN} {RESULT}"), 3);
+        succeeds(new, "devices add SHOP7 SHOP8", "");
+        let options = format!("{ONE_WAVE} {RESULT} {RETAIN} --property mqe_wave_failures=34");
+        let id = put_with_options_at_peer(new, "PRICES", "list", &options, 3);
+        move_to(old, "SHOP1", new);
+        answer(new, "SHOP1", &first, "failed");
+        match event {
+            "moves on" => move_to(new, "SHOP1", &third),
+            "goes back" => move_to(new, "SHOP1", old),
+            "moves on and returns" => {
+                move_to(new, "SHOP1", &third);
+                move_to(&third, "SHOP1", new);
+            }
+            "takes another" => {
+                succeeds(new, &format!("send SHOP1 PRICES --empty {KEY}"), "");
+                assert_eq!(wait_for_list(new, "SHOP1").len(), 1);
+            }
+            "is removed" => succeeds(new, "devices remove SHOP1 --yes", ""),
+            _ => {}
+        }
+        outlast_records(new);
+        new.kill();
+        new.restart();
+
+        move_to(old, "SHOP2", new);
+        answer(new, "SHOP2", &first, "failed");
+        wait_for_report(new, &id, "/rollout/state", "paused");
+        assert!(
+            new.problems().contains("2 of the 5 devices in wave 1 failed"),
+            "{event}: {}",
+            new.problems()
+        );
+        assert_eq!(received(new, "SHOP7"), [""; 0]);
+    }
+}
+
+#[test]
+fn moved_retry_that_fails_again_ends_a_resume_at_the_peer() {
+    let mut peers = start_peers();
+    let [old, new] = &mut peers.gateways;
+    let id = start_tolerant_rollout(old);
+    answer(old, "SHOP1", &id, "failed");
+    succeeds(old, &format!("deliveries retry {id}"), "1 device");
+    wait_for_report(old, &id, "/waves/0/retrying", 1);
+    move_to(old, "SHOP1 SHOP2", new);
+    answer(old, "SHOP3", &id, "failed");
+    wait_until_suspended(new, &id);
+    old.kill();
+
+    succeeds(new, &format!("deliveries resume {id}"), "");
+    answer(new, "SHOP1", &id, "failed");
+    wait_until_suspended(new, &id);
+    assert_eq!(received(new, "SHOP2"), [""; 0]);
+}
+
+#[test]
+fn shop_whose_copy_a_peer_has_cancelled_is_named_once_the_rollout_completes() {
+    for (options, moves_on) in [(RETAIN, false), (KEY, false), (RETAIN, true)] {
+        let mut peers = start_peers_with(SHORT_RETENTION);
+        let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
+        let [old, new] = &mut peers.gateways;
+        let id =
+            put_with_options_at_peer(old, "PRICES", "list", &format!("{ONE_WAVE} {RESULT} {options}"), 3);
+        move_to(old, "SHOP2", new);
+        answer(old, "SHOP1", &id, "failed");
+        wait_until_suspended(new, &id);
+        end(new, "cancel", &id);
+        wait_for_clean_status(new);
+        outlast_records(new);
+        if moves_on {
+            move_to(new, "SHOP2", &third);
+        }
+
+        succeeds(old, &format!("deliveries resume {id}"), "");
+        answer(old, "SHOP3", &id, "applied");
+        let home = if moves_on { &third } else { &*new };
+        home.wait_until_problem(&format!("{id} has not reached 1 device (SHOP2)"));
+        end(home, "cancel", &id);
+        wait_for_clean_status(home);
+
+        // The start repeats the notice, and the move shows that the peer has had it.
+        old.kill();
+        old.restart();
+        move_to(old, "SHOP3", new);
+        assert_eq!(new.problems(), "");
+    }
 }

@@ -66,6 +66,9 @@ pub(super) struct Extras {
     /// arrived from them.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) peer_failures: i64,
+    /// In a peer's record: the positions of the copies that have failed here, and whose results have moved on.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) departed_failures: BTreeSet<u32>,
     /// Whether it is a peer's retry. The failures that it repeats still count at the origin.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_moved_retry: bool,

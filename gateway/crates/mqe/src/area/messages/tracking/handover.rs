@@ -279,7 +279,7 @@ impl Messages {
         for (at, copy) in results {
             self.tracking.note_transfer(at.record, peer);
             if copy.result.state().is_some_and(ResultState::is_failure) {
-                self.tracking.note_moved_failure(at.record, 1);
+                self.tracking.note_departed_failure(at);
             }
             self.tracking.records.update(at, |copy| {
                 copy.state = CopyState::Moved;

@@ -69,6 +69,9 @@ pub(super) struct Decision {
     sequence: u32,
     /// Whether it has become current, so that a failure needs an operator.
     was_current: bool,
+    /// Whether its last wave has passed.
+    #[serde(default)]
+    has_completed: bool,
     /// When the origin derived it, by its own clock.
     #[serde(default)]
     time_ms: u64,
@@ -198,6 +201,11 @@ impl Record {
         self.extras.as_ref()?.decision.as_deref()
     }
 
+    /// Returns whether it is a peer's message that its origin has not ended.
+    pub(super) fn continues_at_origin(&self) -> bool {
+        self.decision().is_some_and(|decision| !decision.state.is_final())
+    }
+
     fn accepted_failures(&self) -> Option<i64> {
         self.extras.as_ref()?.accepted_failures
     }
@@ -210,11 +218,10 @@ impl Record {
                 let passes_on = self.at_peers().any(|(peer, _)| *peer != *decision.origin);
                 !decision.state.is_final() && (passes_on || self.totals.replaceable > 0)
             }
-            None => self.concerns_peers() && self.totals.counts[CopyState::Moved] > 0,
+            None => self.concerns_peers() && self.totals.counts[CopyState::Moved] > 0 && !self.is_cancelled,
         };
         is_needed
             && self.address.is_class()
-            && !self.is_cancelled
             && self.finished_ms.is_some_and(|at_ms| now_ms < at_ms + FOLLOWED_MS)
     }
 
@@ -363,6 +370,7 @@ impl Tracking {
             state,
             sequence: head.halt_changes,
             was_current: head.was_current,
+            has_completed: head.has_completed,
             time_ms: UNDATED,
         })
     }

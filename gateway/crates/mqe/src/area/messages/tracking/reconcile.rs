@@ -4,6 +4,7 @@
 //! a send then ask [`Messages::obsolete_outcome`] whether a copy must go, and [`Messages::need`] whether one is missing.
 
 mod arrivals;
+mod brought_failures;
 mod conversion;
 mod going_back;
 mod halts;

@@ -13,7 +13,7 @@ use store::Id;
 use super::{Content, Notice, Put, UNDATED};
 use crate::area::common::{Version, WaveCounts};
 use crate::area::messages::tracking::Tracking;
-use crate::area::messages::tracking::record::{CopyState, FIRST_ID, Origin, Record};
+use crate::area::messages::tracking::record::{CopyRef, CopyState, FIRST_ID, Origin, Record};
 
 /// One gateway's share of the failures of a put.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub(super) struct Results {
 }
 
 impl Record {
-    /// Returns the part of this gateway's share that is in a peer's record.
+    /// Returns the failures that were reported here for a peer's record.
     pub(super) fn own_failures(&self) -> i64 {
         self.peer_failures() + self.totals.counts[CopyState::DeadLettered].cast_signed()
     }
@@ -45,7 +45,8 @@ pub(super) fn results_for_upstream(
     origin: &str,
     own_name: &str,
 ) -> Vec<(Box<str>, Content)> {
-    let failed = records.iter().map(|record| record.own_failures()).sum();
+    let first_attempts = records.iter().filter(|record| !record.is_moved_retry());
+    let failed = first_attempts.map(|record| record.own_failures()).sum();
     let mut all_results = BTreeMap::from([(own_name, Results { failed, time_ms: UNDATED })]);
     let mut upstream = BTreeSet::from([origin]);
     for extras in records.iter().flat_map(|record| &record.extras) {
@@ -71,8 +72,16 @@ impl Notice {
 impl Tracking {
     /// Records that a device has failed its copy in a record, which counts at the origin if that has come from a peer.
     pub(in crate::area::messages::tracking) fn note_failure(&mut self, id: Id) {
-        if self.records.get(id).is_some_and(|record| self.is_brought(record) && !record.is_moved_retry()) {
+        if self.records.get(id).is_some_and(|record| self.is_brought(record)) {
             self.records.change_extras(id, |extras| extras.peer_failures += 1);
+        }
+    }
+
+    /// Records that a failed copy's result has left for a peer.
+    pub(in crate::area::messages::tracking) fn note_departed_failure(&mut self, at: CopyRef) {
+        self.note_moved_failure(at.record, 1);
+        if self.records.get(at.record).is_some_and(|it| self.is_brought(it) && it.checksum().is_some()) {
+            self.records.change_extras(at.record, |extras| _ = extras.departed_failures.insert(at.position));
         }
     }
 
@@ -129,7 +138,7 @@ impl Tracking {
                 || !notices.any(|(_, notice)| notice.is_results()))
     }
 
-    /// Returns this gateway's share of the failures of a peer's message.
+    /// Returns the failures of a peer's message here, including those of its retries.
     pub(super) fn brought_failures(&self, msg_id: MsgId) -> i64 {
         let records = self.records.with_msg_id(msg_id, FIRST_ID).map(|(_, record)| record);
         records.filter(|record| record.origin != Origin::Local).map(Record::own_failures).sum()

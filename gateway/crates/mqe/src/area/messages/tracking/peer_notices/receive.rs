@@ -16,6 +16,11 @@ use crate::area::messages::transaction::Transaction;
 use crate::area::registry::Registry;
 
 impl Decision {
+    /// Returns whether every device of its group should have the message.
+    fn is_for_all(&self) -> bool {
+        self.state == State::Running && (self.was_current || self.has_completed)
+    }
+
     /// Returns whether it takes the place of a stored one. The origin's own halt or resume always does, because its clock can
     /// go back.
     fn replaces(&self, stored: &Self, sender: &str) -> bool {
@@ -33,6 +38,17 @@ impl Tracking {
         records.filter(|(_, record)| record.decision().is_some_and(|it| it.state == State::Halted))
     }
 
+    /// Keeps an accepted dead letter that has been retried from hiding a new failure.
+    fn limit_accepted_failures(&mut self) {
+        for msg_id in self.outbox.halted.clone() {
+            let failures = Some(self.brought_failures(msg_id));
+            let above = self.halted_at_origin(msg_id).filter(|(_, it)| it.accepted_failures() > failures);
+            for id in Vec::from_iter(above.map(|(id, _)| id)) {
+                self.records.change_extras(id, |extras| extras.accepted_failures = failures);
+            }
+        }
+    }
+
     /// Stores a decision in the records that have come from peers. Returns whether it has cancelled any.
     fn store_decision(&mut self, put: Put, sender: &str, decision: &Decision, now_ms: u64) -> bool {
         let records = self.records.with_msg_id(MsgId(put.msg_id), FIRST_ID);
@@ -41,6 +57,11 @@ impl Tracking {
         for id in Vec::from_iter(brought.map(|(id, _)| id)) {
             let Some(record) = self.records.get(id) else { continue };
             let is_new = record.decision().is_none_or(|old| decision.replaces(old, sender));
+            // The operator who has cancelled its copies here could not know that.
+            let has_become_due = is_new
+                && record.is_cancelled
+                && decision.is_for_all()
+                && record.decision().is_some_and(|old| !old.is_for_all());
             if is_new && decision.state.is_final() && !self.is_released_to_all_here(record) {
                 self.records.mark_cancelled(id);
                 has_cancelled = true;
@@ -57,6 +78,8 @@ impl Tracking {
             });
             if decision.state.is_final() {
                 self.adopt_ended(id, decision.state == State::RolledBack, now_ms);
+            } else if has_become_due {
+                self.owe_cancelled_copies(id, now_ms);
             }
         }
         has_cancelled
@@ -107,6 +130,7 @@ impl Messages {
     /// Suspends exactly the copies that their origins have halted. One that a version here has stopped is withdrawn instead.
     pub(super) fn update_suspended(&mut self) {
         let tracking = &mut self.tracking;
+        tracking.limit_accepted_failures();
         let is_decided_here = |record: &Record| {
             record.is_cancelled
                 || tracking.is_stopped_here(record)

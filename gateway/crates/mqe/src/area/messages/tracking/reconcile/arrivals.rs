@@ -166,11 +166,12 @@ impl Tracking {
             && held().is_some_and(|(_, head)| self.has_brought_data_of(record, head))
     }
 
-    /// Returns whether a record from a peer is still needed to tell what a device has.
+    /// Returns whether a record from a peer is still needed to tell what a device has, or to judge a rollout here.
     pub(in crate::area::messages::tracking) fn is_needed_for_comparison(&self, record: &Record) -> bool {
-        self.is_brought(record)
+        let is_held = self.is_brought(record)
             && record.totals.replaceable > 0
-            && self.versions.in_use_with(Slot::new(DeviceNumber::NONE, record).key(), false).next().is_some()
+            && self.versions.in_use_with(Slot::new(DeviceNumber::NONE, record).key(), false).next().is_some();
+        is_held || record.has_failures() && self.counterpart(record).is_some_and(|(_, head)| head.is_in_use())
     }
 
     /// Lets a device's last confirmed message stand for its turn in the counterpart, which then sends it no copy, or takes the

@@ -3,19 +3,16 @@
 //! The peer's [counterpart](super::arrivals) takes the place of the rollout that the device has left: it owes the device a copy, and
 //! halts if the copy that the device has brought fails.
 
-use std::collections::BTreeMap;
-
-use mq_wire::MsgId;
 use serde::{Deserialize, Serialize};
 use store::Id;
 
 use crate::DeviceName;
-use crate::area::common::{DeviceNumber, Version, WaveCounts};
+use crate::area::common::{DeviceNumber, Version};
 use crate::area::messages::tracking::Tracking;
 use crate::area::messages::tracking::extras::Selection;
 use crate::area::messages::tracking::marks::{Mark, Withheld};
 use crate::area::messages::tracking::rank::Ranked;
-use crate::area::messages::tracking::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record};
+use crate::area::messages::tracking::record::{CopyRef, CopyState, FIRST_ID, Record};
 use crate::area::messages::tracking::replace::{Key, Slot};
 use crate::area::messages::tracking::versions::Head;
 
@@ -63,9 +60,13 @@ impl Tracking {
         // The gateway that has sent such a copy may not have stopped its version.
         let latest = self.records.replaceable.range(Slot::all_of(number));
         let stopped = latest.filter_map(|(_, at)| {
-            let record = self.records.get(at.record).filter(|it| self.is_brought(it) && !it.is_cancelled)?;
-            (self.records.copy_at(*at)?.state == CopyState::Cancelled)
-                .then_some(((at.record, record), Lack::Withheld))
+            let record = self.records.get(at.record).filter(|it| self.is_brought(it))?;
+            let lack = match record.is_cancelled {
+                false => Lack::Withheld,
+                true if record.continues_at_origin() => Lack::Missed,
+                true => return None,
+            };
+            (self.records.copy_at(*at)?.state == CopyState::Cancelled).then_some(((at.record, record), lack))
         });
         own.chain(stopped)
     }
@@ -144,58 +145,13 @@ impl Tracking {
         self.versions.set_mark(version, number, Mark::Owed);
     }
 
-    /// Adds the devices here whose waiting or last confirmed message is a peer's copy of a rollout's data.
-    pub(in crate::area::messages::tracking) fn count_brought(&self, version: Version, sum: &mut WaveCounts) {
-        let Some(Head { checksum: Some(checksum), msg_id, .. }) = self.versions.get(version) else { return };
-        for (_, id) in self.records.from_peers.range((checksum, FIRST_ID)..=(checksum, LAST_ID)) {
-            if let Some(record) = self.records.get(*id)
-                // A device that has returned with this gateway's own copy counts in its wave, or in the peer's notice.
-                && record.msg_id != msg_id
-                && self.counterpart(record).is_some_and(|(same, _)| same == version)
-            {
-                sum.brought += u64::from(record.totals.replaceable);
-                sum.brought_failed += self.standing_failures(*id, record).len() as u64;
-            }
-        }
-    }
-
-    /// Returns the devices that have failed a peer's message and need an operator, by its MsgId. If its key has a version here, that names them.
-    pub(crate) fn failed_from_peers(&self) -> BTreeMap<MsgId, Vec<DeviceNumber>> {
-        let mut failed = BTreeMap::<_, Vec<_>>::new();
-        for (_, id) in &self.records.from_peers {
-            if let Some(record) = self.records.get(*id).filter(|record| self.has_unjudged_failures(record))
-                && self
-                    .versions
-                    .in_use_with(Slot::new(DeviceNumber::NONE, record).key(), false)
-                    .next()
-                    .is_none()
-            {
-                failed.entry(record.msg_id).or_default().extend(self.standing_failures(*id, record));
-            }
-        }
-        failed.retain(|_, devices| !devices.is_empty());
-        failed
-    }
-
-    /// Returns the devices that have failed in a peer's record, unless a resend or a later message has made up for that.
-    fn standing_failures(&self, id: Id, record: &Record) -> Vec<DeviceNumber> {
-        let results = record.extras.as_ref().map(|extras| &extras.results);
-        let has_failed_result =
-            results.is_some_and(|it| it.missing > 0 || it.failed.iter().any(|count| *count > 0));
-        if !has_failed_result && record.totals.counts[CopyState::DeadLettered] == 0 {
-            return Vec::new();
-        }
-
-        let is_standing = |copy: &DeviceCopy| {
-            let last = || self.last_confirmed_in(Slot::new(copy.number, record));
-            match copy.result.state() {
-                Some(result) => {
-                    result.is_failure() && last().is_some_and(|(_, it)| it.msg_id == record.msg_id)
-                }
-                None => copy.state == CopyState::DeadLettered && copy.is_replaceable,
-            }
-        };
+    /// Makes the devices owed a peer's message whose copies an operator has cancelled here.
+    pub(in crate::area::messages::tracking) fn owe_cancelled_copies(&mut self, id: Id, now_ms: u64) {
+        let Some(record) = self.records.get(id).filter(|it| it.key.is_some()).cloned() else { return };
         let copies = self.records.copies(CopyRef::all_in(id)).map(|(.., copy)| copy);
-        copies.filter(is_standing).map(|copy| copy.number).collect()
+        let cancelled = copies.filter(|copy| copy.state == CopyState::Cancelled && copy.is_replaceable);
+        for number in Vec::from_iter(cancelled.map(|copy| copy.number)) {
+            self.import_lack(&record, Lack::Missed, number, now_ms);
+        }
     }
 }
