@@ -364,8 +364,10 @@ fn format_report(report: &DeliveryReport) -> String {
             if wave.retrying > 0 { format!(", {} being retried", wave.retrying) } else { String::new() };
         let mut progress =
             format!("{} of {} succeeded, {} failed{retrying}", wave.succeeded, wave.copies, wave.failed);
-        if wave.brought > 0 {
-            progress += &format!("; {} of {} from or at a peer failed", wave.brought_failed, wave.brought);
+        // A device that has failed counts in the wave if it is being sent the rollout's own copy.
+        let brought = wave.brought.max(wave.brought_failed);
+        if brought > 0 {
+            progress += &format!("; {} of {brought} from or at a peer failed", wave.brought_failed);
         }
         pairs.push((name, if index < released { progress } else { "not released".to_owned() }));
     }

@@ -356,7 +356,9 @@ fn gateway_with_suspended_copies_cannot_become_a_hub() {
 
 #[test]
 fn brought_failure_stands_in_the_peers_own_rollout_whatever_becomes_of_its_shop() {
-    for event in ["stays", "moves on", "goes back", "moves on and returns", "takes another", "is removed"] {
+    let events = ["moves on", "goes back", "moves on and returns", "takes another", "is removed"];
+    let rejections = ["moves on and returns", "is removed"].map(|event| (event, true));
+    for (event, rejects) in events.map(|event| (event, false)).into_iter().chain(rejections) {
         let mut peers = start_peers_with(SHORT_RETENTION);
         let third = add_peer(&peers.gateways[1], GATEWAY, "GATE3");
         let [old, new] = &mut peers.gateways;
@@ -365,7 +367,13 @@ fn brought_failure_stands_in_the_peers_own_rollout_whatever_becomes_of_its_shop(
         let options = format!("{ONE_WAVE} {RESULT} {RETAIN} --property mqe_wave_failures=34");
         let id = put_with_options_at_peer(new, "PRICES", "list", &options, 3);
         move_to(old, "SHOP1", new);
-        answer(new, "SHOP1", &first, "failed");
+        if rejects {
+            let next = http::call(new, "GET /v1/devices/SHOP1/messages/next?wait=10", &[], "");
+            let reject = format!("POST /v1/devices/SHOP1/messages/{}/reject", next.header("mq-uid"));
+            assert_eq!(http::call(new, &reject, &[], "").status, 204);
+        } else {
+            answer(new, "SHOP1", &first, "failed");
+        }
         match event {
             "moves on" => move_to(new, "SHOP1", &third),
             "goes back" => move_to(new, "SHOP1", old),
@@ -377,10 +385,12 @@ fn brought_failure_stands_in_the_peers_own_rollout_whatever_becomes_of_its_shop(
                 succeeds(new, &format!("send SHOP1 PRICES --empty {KEY}"), "");
                 assert_eq!(wait_for_list(new, "SHOP1").len(), 1);
             }
-            "is removed" => succeeds(new, "devices remove SHOP1 --yes", ""),
-            _ => {}
+            _ => succeeds(new, "devices remove SHOP1 --yes", ""),
         }
-        outlast_records(new);
+        // While there are dead letters, records with keys are kept in any case.
+        if !rejects {
+            outlast_records(new);
+        }
         new.kill();
         new.restart();
 

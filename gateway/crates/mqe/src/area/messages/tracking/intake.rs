@@ -312,7 +312,18 @@ impl Tracking {
             let needs_address = self.is_refusal(*at, old)
                 || old.is_cancelled && !old.address.is_class() && !new.address.is_class();
             let is_redirected = needs_address && old.address != new.address;
-            old.queue == new.queue && old.put_at == new.put_at && old.key == new.key && !is_redirected
+            // Another member of the group has brought it, so it is not the retry of a removed device's dead letter.
+            let is_other_devices = self.is_brought(new)
+                && new.address.is_class()
+                && self
+                    .records
+                    .copy_at(*at)
+                    .is_some_and(|it| it.number != number && it.state != CopyState::Moved);
+            old.queue == new.queue
+                && old.put_at == new.put_at
+                && old.key == new.key
+                && !is_redirected
+                && !is_other_devices
         })
     }
 

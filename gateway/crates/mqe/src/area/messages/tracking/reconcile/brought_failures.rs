@@ -51,10 +51,13 @@ impl Tracking {
             return;
         }
 
-        // A device that has had the rollout's own copy too, as after a resend, counts in its wave.
+        // A device with the rollout's own copy too, as after a resend, counts in its wave. So does its result, once it has that.
+        let mut in_wave = BTreeSet::new();
         for (_, copy) in self.copies_of(version) {
             if matches!(copy.state, CopyState::Delivered | CopyState::DeadLettered) {
                 failed.remove(&copy.number);
+            } else if copy.state.is_pending() && failed.contains(&copy.number) {
+                in_wave.insert(copy.number);
             }
         }
         for number in failed {
@@ -62,6 +65,7 @@ impl Tracking {
                 self.records.replaceable.range(Slot::with_key(number, subject.key).copies(false));
             let is_counted = latest.any(|(_, at)| records.contains(&at.record));
             sum.brought += u64::from(!is_counted);
+            sum.brought -= u64::from(in_wave.contains(&number));
             sum.brought_failed += 1;
         }
     }
