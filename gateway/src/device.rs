@@ -88,6 +88,8 @@ pub(crate) struct DeviceServer {
     pub(crate) origins: Vec<String>,
     /// Whether the W3C trace headers of an HTTP put become properties.
     pub(crate) keeps_trace_context: bool,
+    /// Whether a response that a proxy has read is evidence of a delivery.
+    pub(crate) counts_proxied_deliveries: bool,
     /// Notified when an MQTT will message may be due.
     pub(crate) wills: Notify,
     /// Cancelled when shutdown begins, so that connections notify their devices.

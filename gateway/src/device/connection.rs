@@ -436,16 +436,7 @@ impl<'a> Connection<'a> {
                 return Ok(None);
             }
             Frame::Get { ref mut bytes, .. } => *bytes = self.core_conn.flow.window(*bytes),
-            Frame::Resume { .. } if let Some(bytes) = self.transport.state_machine.download_bytes() => {
-                let enable = DownloadCommand::Enable {
-                    conn: self.core_conn.conn,
-                    bytes: bytes.min(DOWNLOAD_BYTES_MAX),
-                };
-                self.core_conn
-                    .core
-                    .send(Lane::Control, Command::Device(DeviceCommand::Download(enable)))
-                    .await?;
-            }
+            Frame::Resume { .. } => self.apply_hello_options().await?,
             Frame::Confirm(ref uids) => uids.iter().for_each(|uid| self.on_settled(*uid)),
             Frame::Reject { uid, .. } | Frame::Release(uid) | Frame::Defer { uid, .. } => {
                 self.on_settled(uid);
@@ -455,6 +446,21 @@ impl<'a> Connection<'a> {
         let pause = self.core_conn.flow.count_request(now);
         self.paused_until = (!pause.is_zero()).then(|| now + pause);
         Ok(Some(frame))
+    }
+
+    /// Passes the optional fields of HELLO to the core, in the lane of RESUME and so ahead of it.
+    async fn apply_hello_options(&mut self) -> Result<(), Stopped> {
+        let CoreConnection { core, conn, .. } = self.core_conn;
+        if let Some(bytes) = self.transport.state_machine.download_bytes() {
+            let enable = DownloadCommand::Enable { conn, bytes: bytes.min(DOWNLOAD_BYTES_MAX) };
+            core.send(Lane::Control, Command::Device(DeviceCommand::Download(enable))).await?;
+        }
+        if let Some(device) = self.device
+            && self.transport.state_machine.clears_failures()
+        {
+            core.send(Lane::Control, Command::Session(SessionCommand::ClearFailures { device })).await?;
+        }
+        Ok(())
     }
 
     fn on_settled(&mut self, uid: Uid) {

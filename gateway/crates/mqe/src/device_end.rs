@@ -26,8 +26,8 @@ use bytes::Bytes;
 use mq_wire::{QMgrName, QName, Reason};
 
 use crate::frame::{
-    Decoded, ErrorCode, FRAME_BYTES_MAX, Frame, Hello, Limits, MessageHead, PutOutcome, Refusal, Splitter,
-    VERSION, VERSION_MIN, Welcome,
+    Decoded, ErrorCode, FRAME_BYTES_MAX, Frame, Hello, HelloExtras, Limits, MessageHead, PutOutcome, Refusal,
+    Splitter, VERSION, VERSION_MIN, Welcome,
 };
 use crate::parts::{PartSplitter, Reassembler};
 use crate::{DeviceId, DeviceMessage, RequestId, Sequence, Uid};
@@ -158,6 +158,7 @@ pub struct Device {
     pending_get: Option<RequestId>,
     should_get: bool,
     early_get: bool,
+    clears_failures: bool,
     /// Puts that are not yet durable in the device's store.
     unpersisted_puts: BTreeSet<Sequence>,
     /// Puts whose outcome is not yet durable in the device's store. They still count against the credit.
@@ -205,6 +206,7 @@ impl Device {
             refusals_sent: BTreeSet::new(),
             pending_get: None,
             early_get: false,
+            clears_failures: false,
             unpersisted_puts: BTreeSet::new(),
             unpersisted_outcomes: BTreeSet::new(),
             highest_sent: Sequence(0),
@@ -220,6 +222,12 @@ impl Device {
     #[must_use]
     pub fn with_early_get(self) -> Self {
         Self { early_get: true, ..self }
+    }
+
+    /// Sets whether the next HELLO states that no unsettled message has made the device fail.
+    #[doc(hidden)]
+    pub fn set_clears_failures(&mut self, clears_failures: bool) {
+        self.clears_failures = clears_failures;
     }
 
     /// Starts a new connection. Any previous connection is abandoned, and its unprocessed input is discarded
@@ -665,7 +673,13 @@ impl Device {
         let request = self.new_request();
         self.last_sent = now;
         self.output.push_back(match frame {
-            Frame::Hello(hello) => hello.to_bytes_with(self.id, self.downloads.threshold, request),
+            Frame::Hello(hello) => {
+                let extras = HelloExtras {
+                    download_bytes: self.downloads.threshold,
+                    clears_failures: self.clears_failures,
+                };
+                hello.to_bytes_with_extras(self.id, extras, request)
+            }
             _ => frame.to_bytes(request),
         });
         request

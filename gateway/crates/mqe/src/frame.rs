@@ -94,6 +94,15 @@ pub struct Hello {
     pub partial: Option<(Uid, u32)>,
 }
 
+/// The fields of HELLO that cannot be added to the released [`Hello`].
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct HelloExtras {
+    /// The length above which the device downloads a message, if it can.
+    pub(crate) download_bytes: Option<u32>,
+    /// Whether the device states that no unsettled message has made it fail.
+    pub(crate) clears_failures: bool,
+}
+
 /// Omits the token.
 impl std::fmt::Debug for Hello {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -132,14 +141,26 @@ impl Hello {
     /// the device downloads a message.
     #[doc(hidden)]
     pub fn to_bytes_with(&self, id: DeviceId, download_bytes: Option<u32>, request: RequestId) -> Bytes {
+        self.to_bytes_with_extras(id, HelloExtras { download_bytes, ..HelloExtras::default() }, request)
+    }
+
+    pub(crate) fn to_bytes_with_extras(
+        &self,
+        id: DeviceId,
+        extras: HelloExtras,
+        request: RequestId,
+    ) -> Bytes {
         let mut out = BytesMut::new();
-        encode_framed(HELLO, request, &mut out, |out| body::encode_hello(self, id, download_bytes, out));
+        encode_framed(HELLO, request, &mut out, |out| body::encode_hello(self, id, extras, out));
         out.freeze()
     }
 
-    /// Returns `download_bytes` from an encoded HELLO, given without its length field.
-    pub(crate) fn decode_download_bytes(frame: &[u8]) -> Option<u32> {
-        body::extra_field(frame, "download_bytes")
+    /// Returns the extras of an encoded HELLO, given without its length field.
+    pub(crate) fn decode_extras(frame: &[u8]) -> HelloExtras {
+        HelloExtras {
+            download_bytes: body::extra_field(frame, "download_bytes"),
+            clears_failures: body::extra_field(frame, "clear_failures") == Some(1),
+        }
     }
 
     /// Returns the device id from an encoded HELLO, given without its length field. The decoded frame has

@@ -16,8 +16,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::frame::download::{DownloadFrame, FETCHES_MAX};
 use crate::frame::{
-    Decoded, ErrorCode, Frame, FrameError, HELLO_BYTES_MAX, Hello, LENGTH_BYTES, Limits, MessageHead,
-    Splitter,
+    Decoded, ErrorCode, Frame, FrameError, HELLO_BYTES_MAX, Hello, HelloExtras, LENGTH_BYTES, Limits,
+    MessageHead, Splitter,
 };
 use crate::parts::PartSplitter;
 use crate::{DecodeError, DeviceId, RequestId, Uid};
@@ -101,8 +101,7 @@ pub struct DeviceConnection {
     pong: Option<RequestId>,
     end_reason: Option<EndReason>,
     id: Option<DeviceId>,
-    /// The length above which the device downloads a message, if it can.
-    download_bytes: Option<u32>,
+    extras: HelloExtras,
     /// The longest payload that WELCOME permits in a put.
     put_bytes_max: Option<u32>,
     fetches: VecDeque<Fetch>,
@@ -123,7 +122,7 @@ impl DeviceConnection {
             pong: None,
             end_reason: None,
             id: None,
-            download_bytes: None,
+            extras: HelloExtras::default(),
             put_bytes_max: None,
             fetches: VecDeque::new(),
         }
@@ -182,7 +181,7 @@ impl DeviceConnection {
                 Ok((request, Decoded::Frame(frame))) => {
                     if let Frame::Hello(_) = frame {
                         self.id = Hello::decode_id(&bytes);
-                        self.download_bytes = Hello::decode_download_bytes(&bytes);
+                        self.extras = Hello::decode_extras(&bytes);
                     }
                     if let Some(event) = self.handle_frame(request, frame) {
                         return Some(event);
@@ -208,7 +207,13 @@ impl DeviceConnection {
     /// Returns `download_bytes` from the last HELLO.
     #[doc(hidden)]
     pub fn download_bytes(&self) -> Option<u32> {
-        self.download_bytes
+        self.extras.download_bytes
+    }
+
+    /// Returns whether the last HELLO has `clear_failures`.
+    #[doc(hidden)]
+    pub fn clears_failures(&self) -> bool {
+        self.extras.clears_failures
     }
 
     /// Sets `put_bytes_max` for WELCOME.
@@ -367,7 +372,7 @@ impl DeviceConnection {
     }
 
     fn handle_other_frame(&mut self, request: RequestId, code: u8, bytes: &Bytes) {
-        match self.download_bytes.map_or(Ok(None), |_| DownloadFrame::decode(bytes)) {
+        match self.extras.download_bytes.map_or(Ok(None), |_| DownloadFrame::decode(bytes)) {
             Ok(None) => {
                 let text = format!("unknown frame type {code:#04x}");
                 self.send(request, &Frame::error(ErrorCode::UNKNOWN_TYPE, 0, text));

@@ -56,10 +56,14 @@ pub(crate) enum SessionCommand {
     Dropped { device: DeviceName, count: u64 },
     /// Counts a failed delivery, in any device protocol. See [`mqe::area::Area::count_failed_delivery`].
     FailedDelivery { device: DeviceName, uid: Uid },
+    /// See [`mqe::area::Area::clear_failed_deliveries`].
+    ClearFailures { device: DeviceName },
+    /// Responds with the position at which the connection's earlier commands are durable.
+    Position { responder: oneshot::Sender<Position> },
     /// Counts the delivery that an MQTT client left unsettled. See [`mqe::area::Area::count_ignored_delivery`].
     IgnoredDelivery { device: DeviceName, uid: Uid },
     /// Records that a device's library has stopped or continues. See [`mqe::area::Area::set_stopped`].
-    SetStopped { device: DeviceName, evidence: Option<String>, responder: oneshot::Sender<Position> },
+    SetStopped { device: DeviceName, evidence: Option<String> },
     /// Flags messages as suspected poison messages. See [`mqe::area::Area::suspect`].
     SuspectedPoison { device: DeviceName, uids: Vec<Uid> },
     /// Responds once the connection's earlier commands have been applied.
@@ -139,13 +143,16 @@ impl Devices {
                 let limit = deliveries_max(&device, placement, stores);
                 stores.area.count_failed_delivery(&device, uid, limit, &mut turn.batch);
             }
+            SessionCommand::ClearFailures { device } => {
+                stores.area.clear_failed_deliveries(&device, &mut turn.batch);
+            }
+            SessionCommand::Position { responder } => reply(responder, storage.position(turn)),
             SessionCommand::IgnoredDelivery { device, uid } => {
                 let limit = deliveries_max(&device, placement, stores);
                 stores.area.count_ignored_delivery(&device, uid, limit, &mut turn.batch);
             }
-            SessionCommand::SetStopped { device, evidence, responder } => {
+            SessionCommand::SetStopped { device, evidence } => {
                 stores.area.set_stopped(&device, evidence, &mut turn.batch);
-                reply(responder, storage.position(turn));
             }
             SessionCommand::SuspectedPoison { device, uids } => stores.area.suspect(&device, &uids),
             SessionCommand::Barrier { responder } => reply(responder, ()),

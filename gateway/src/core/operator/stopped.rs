@@ -10,7 +10,7 @@ const EXAMPLES_MAX: usize = 3;
 const CAUSE: &str = "a database was restored or copied, or two programs use one id";
 
 pub(super) fn stopped_problem(stores: &Stores) -> Option<String> {
-    let id = |(name, _): (DeviceName, &str)| stores.distinct_id(&name).unwrap_or_else(|| name.to_string());
+    let id = |name: DeviceName| stores.distinct_id(&name).unwrap_or_else(|| name.to_string());
     let examples = Vec::from_iter(stores.area.stopped_devices().take(EXAMPLES_MAX).map(id));
     let first = examples.first()?;
     let devices = human::devices(stores.area.stopped_devices().count() as u64, &examples);
@@ -20,7 +20,7 @@ pub(super) fn stopped_problem(stores: &Stores) -> Option<String> {
 }
 
 pub(super) fn diagnose_stopped(name: &DeviceName, stores: &Stores, found: &mut DeviceDiagnosis) {
-    if let Some((_, evidence)) = stores.area.stopped_devices().find(|(stopped, _)| stopped == name) {
+    if let Some(evidence) = stores.area.stop_evidence(name) {
         let text = format!(
             "its library has stopped, because {CAUSE} ({evidence:?}); stop any copy, and accept the restore at the device"
         );

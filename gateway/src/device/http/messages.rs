@@ -120,7 +120,7 @@ pub(super) async fn next(
             report_unsettled(&device, head.uid).await;
         }
         // Do not count the first delivery, because that would cost a write for every message.
-        let may_count = head.resent && has_end && !device.is_proxied;
+        let may_count = head.resent && has_end && device.infers_failures;
         connection.replace_redelivered(may_count.then_some((name, head.uid)));
         return Ok(response);
     }

@@ -22,7 +22,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio_util::task::TaskTracker;
 
-use super::headers::{MediaType, TRACE_CONTEXT, content_encoding, if_match, trace_context};
+use super::headers::{MediaType, TRACE_CONTEXT, content_encoding, if_match, prefers, trace_context};
 use super::problem::Problem;
 use super::session::{Call, Reply, Sessions, unavailable};
 use super::{Connection, messages, origin, proxies};
@@ -42,6 +42,8 @@ const OPENAPI: &str = include_str!("../../../device-openapi.json");
 const GATEWAY_MARK: (&str, &str) = ("mq-gateway", "1");
 /// The number of characters that are kept of a stopped library's evidence.
 const EVIDENCE_CHARACTERS_MAX: usize = 200;
+/// The preference of a device that reports each message on which it has failed or crashed.
+const REPORTED_FAILURES: &str = "mq-reported-failures";
 /// The maximum number of headers in a request.
 const HEADERS_MAX: usize = 32;
 /// The message property with a put's `Content-Encoding`.
@@ -128,6 +130,8 @@ pub(super) struct Device {
     pub(super) link: DownloadLink,
     put_bytes_max: u32,
     pub(super) is_proxied: bool,
+    /// Whether a response that has been read and is not settled counts as a failed delivery. Otherwise only a report does.
+    pub(super) infers_failures: bool,
 }
 
 impl FromRequestParts<Arc<Sessions>> for Device {
@@ -158,6 +162,9 @@ impl FromRequestParts<Arc<Sessions>> for Device {
             return Err(unavailable().into());
         };
         connection.logged_in.cancel();
+        let is_proxied = proxies::is_proxied(parts);
+        let infers_failures = !prefers(&parts.headers, REPORTED_FAILURES)
+            && (!is_proxied || sessions.server.counts_proxied_deliveries);
         let sessions = Arc::clone(sessions);
         Ok(Self {
             sessions,
@@ -167,7 +174,8 @@ impl FromRequestParts<Arc<Sessions>> for Device {
             uid_or_queue: target.uid,
             link: *link,
             put_bytes_max,
-            is_proxied: proxies::is_proxied(parts),
+            is_proxied,
+            infers_failures,
         })
     }
 }
@@ -188,20 +196,21 @@ impl Device {
 
     /// Records a refusal for `devices show`.
     pub(super) async fn record_refusal(&self, action: RefusedAction, detail: String) {
-        self.notify(SessionCommand::Refused { device: self.id.name(), action, detail }).await;
-    }
-
-    async fn notify(&self, command: SessionCommand) {
+        let command = SessionCommand::Refused { device: self.id.name(), action, detail };
         // Ignore the error: if the core has stopped, there is nothing to record it in.
         let _ = self.sessions.server.core.connection().send(Lane::Control, Command::Session(command)).await;
     }
 
     async fn set_stopped(&self, evidence: Option<String>) -> Result<StatusCode, Problem> {
+        self.store_report(SessionCommand::SetStopped { device: self.id.name(), evidence }).await
+    }
+
+    /// Responds once a command is durable.
+    async fn store_report(&self, command: SessionCommand) -> Result<StatusCode, Problem> {
         let core = self.sessions.server.core.connection();
-        let device = self.id.name();
-        let command =
-            |responder| Command::Session(SessionCommand::SetStopped { device, evidence, responder });
-        let position = core.call(Lane::Control, command).await.map_err(|_| unavailable())?;
+        core.send(Lane::Control, Command::Session(command)).await.map_err(|_| unavailable())?;
+        let ask = |responder| Command::Session(SessionCommand::Position { responder });
+        let position = core.call(Lane::Control, ask).await.map_err(|_| unavailable())?;
         core.wait_durable(Some(position)).await.map_err(|_| unavailable())?;
         Ok(StatusCode::NO_CONTENT)
     }
@@ -236,13 +245,13 @@ async fn reject(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Counts a failed delivery behind a proxy. A direct connection gives its own evidence of one.
+/// Counts a failed delivery, unless the device's connection gives its own evidence of one.
 async fn count_failure(device: Device) -> Result<StatusCode, Problem> {
     let uid = messages::parse_uid(&device.uid_or_queue)?;
-    if device.is_proxied {
-        device.notify(SessionCommand::FailedDelivery { device: device.id.name(), uid }).await;
+    if device.infers_failures {
+        return Ok(StatusCode::NO_CONTENT);
     }
-    Ok(StatusCode::NO_CONTENT)
+    device.store_report(SessionCommand::FailedDelivery { device: device.id.name(), uid }).await
 }
 
 async fn report_stop(device: Device, body: Body) -> Result<StatusCode, Problem> {

@@ -1,9 +1,13 @@
 //! Tests of the HTTP listener behind a proxy, and of the stop report. `interop/tills` runs real proxies.
 
+use integration_tests::peers::{Peers, move_device};
+
 use super::*;
+use crate::GATEWAY;
 use crate::groups::succeeds;
 
 const VIA: &str = "Via: 1.1 proxy";
+const REPORTS: &str = "Prefer: mq-separate-properties, mq-reported-failures";
 
 fn send_with_long_property(service: &Service) -> String {
     let property = format!("note={}", "x".repeat(5_000));
@@ -41,6 +45,52 @@ fn only_a_reported_failure_counts_behind_a_proxy() {
     }
     assert_eq!(call(&service, "GET messages/next?wait=30", &[VIA], "").body, "after");
     assert_eq!(dead_letters(&service, 1)[0].0, Reason::BACKOUT_THRESHOLD_REACHED);
+}
+
+#[test]
+fn device_that_reports_its_failures_is_judged_by_nothing_else() {
+    let service = start("[devices]\ndeliveries_max = 2\n[http]\ncount_proxied_deliveries = true\n");
+    for headers in [&[REPORTS][..], &[REPORTS, VIA]] {
+        send(&service, "DEV_1", &["poison"]);
+        let next = || call(&service, "GET messages/next", headers, "");
+        for _ in 0..5 {
+            assert_eq!(next().body, "poison");
+        }
+        for _ in 0..2 {
+            let failed = format!("POST messages/{}/failed", next().header("mq-uid"));
+            assert_eq!(call(&service, &failed, headers, "").status, 204);
+        }
+        assert_eq!(next().status, 204);
+    }
+}
+
+#[test]
+fn setting_counts_the_deliveries_that_a_proxy_has_read() {
+    let service = start("[devices]\ndeliveries_max = 2\n[http]\ncount_proxied_deliveries = true\n");
+    send(&service, "DEV_1", &["poison", "after"]);
+    let next = || call(&service, "GET messages/next", &[VIA], "").body;
+    wait::until("the next message", Duration::from_secs(60), || (next() == "after").then_some(()));
+    assert_eq!(dead_letters(&service, 1)[0].0, Reason::BACKOUT_THRESHOLD_REACHED);
+}
+
+#[test]
+fn stop_report_follows_a_move_and_a_restore_and_ends_with_its_device() {
+    let mut peers = Peers::start(GATEWAY);
+    let [old, new] = &mut peers.gateways;
+    succeeds(old, "devices add TILL1", "");
+    assert_eq!(call(old, "POST /v1/devices/TILL1/stopped", &[], "incarnation 9").status, 204);
+    move_device(old, "TILL1 --to GATE2").assert_success();
+    assert_eq!(old.problems(), "");
+
+    succeeds(new, "backup copy", "");
+    new.kill();
+    std::fs::remove_dir_all(new.data()).unwrap();
+    succeeds(new, "restore copy", "");
+    new.restart();
+    new.wait_until_problem("the library has stopped at 1 device (TILL1)");
+    succeeds(new, "devices show TILL1", "incarnation 9");
+    succeeds(new, "devices remove TILL1 --yes", "");
+    assert!(!new.problems().contains("stopped"));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{QMgrName, QName, Reason};
 
 use super::{
-    Decoded, ErrorCode, Frame, HEAD_BYTES, Hello, Limits, MessageHead, Put, PutOutcome, Refusal,
+    Decoded, ErrorCode, Frame, HEAD_BYTES, Hello, HelloExtras, Limits, MessageHead, Put, PutOutcome, Refusal,
     RejectOutcome, UIDS_MAX, Welcome,
 };
 use crate::fields::{Fields, Value};
@@ -26,7 +26,7 @@ pub(super) fn encode(frame: &Frame, out: &mut BytesMut) {
         span.encode(out);
     }
     match frame {
-        Frame::Hello(hello) => encode_hello(hello, hello.device.into(), None, out),
+        Frame::Hello(hello) => encode_hello(hello, hello.device.into(), HelloExtras::default(), out),
         Frame::Resume { stored, refused } => {
             put_uids(stored, out);
             out.put_u32(refused.len() as u32);
@@ -241,10 +241,13 @@ pub(super) fn extra_field(frame: &[u8], name: &'static str) -> Option<u32> {
     optional_int(&Fields::from_bytes(frame.get(HEAD_BYTES..)?).ok()?, name, name).ok()?
 }
 
-pub(super) fn encode_hello(hello: &Hello, id: DeviceId, download_bytes: Option<u32>, out: &mut BytesMut) {
+pub(super) fn encode_hello(hello: &Hello, id: DeviceId, extras: HelloExtras, out: &mut BytesMut) {
     let mut fields = Fields::new();
-    if let Some(bytes) = download_bytes {
+    if let Some(bytes) = extras.download_bytes {
         fields.put("download_bytes", Value::Long(bytes.into()));
+    }
+    if extras.clears_failures {
+        fields.put("clear_failures", Value::Int(1));
     }
     fields.put("version", Value::Int(i32::from(hello.version)));
     fields.put("device", Value::Ascii(id.to_string()));

@@ -124,6 +124,18 @@ impl Messages {
         }
     }
 
+    /// Forgets a device's failed deliveries.
+    pub(crate) fn clear_failures(&mut self, number: DeviceNumber, commit: &mut Commit) {
+        let failed = self.attempts.range(number.messages()).filter(|(_, attempts)| attempts.failures > 0);
+        for (id, attempts) in Vec::from_iter(failed.map(|((_, id), attempts)| (*id, *attempts))) {
+            self.set_attempts(number, id, DeliveryAttempts { failures: 0, ..attempts }, commit);
+        }
+    }
+
+    pub(crate) fn has_failures(&self, number: DeviceNumber) -> bool {
+        self.attempts.range(number.messages()).any(|(_, attempts)| attempts.failures > 0)
+    }
+
     /// Takes over the release count of a message from another gateway.
     pub(crate) fn import_releases(
         &mut self,

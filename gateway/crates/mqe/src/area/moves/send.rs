@@ -306,6 +306,11 @@ impl Moves {
         progress.stall_reason = Some(reason);
         self.schedule(number, Some(now.instant + wait));
     }
+
+    /// Returns whether the peer has refused the latest request about a device.
+    pub(crate) fn was_refused(&self, number: DeviceNumber) -> bool {
+        self.states.get(&number).is_some_and(|state| state.progress.refusals > 0)
+    }
 }
 
 /// Checks that a move can hold the device: all of its entries must be in memory, and no purge or removal

@@ -212,6 +212,7 @@ impl Area {
                 out,
             );
         }
+        self.store_stopped(number, None, &mut tx);
         self.moves.remove_device(number, &device, &mut tx);
         self.groups.remove_device(&self.registry, number, &mut tx);
         self.messages.remove_recipient(number, &mut tx);

@@ -238,7 +238,7 @@ impl Area {
             .iter()
             .map(|(incarnation, history)| Ok((*incarnation, PutHistory::from_bytes(history)?)));
         let histories = histories.collect::<Result<_, DecodeError>>()?;
-        let ImportedSession { id, session, groups, deliveries } =
+        let ImportedSession { id, session, groups, deliveries, stop_report } =
             self.exchange().decode_session(number, &handover.encoded_session)?;
         if self.groups.refuses_imports && !groups.is_empty() {
             return Err(GroupError::StoreNotUpgraded.into());
@@ -254,6 +254,7 @@ impl Area {
             device.is_reset = handover.is_reset;
         });
         self.registry.set_id(number, id, commit);
+        self.store_stopped(number, stop_report, commit);
         if handover.last_seen_ms > 0 {
             self.registry.last_seen.record(number, handover.last_seen_ms);
         }

@@ -268,7 +268,8 @@ impl Area {
 
     fn build_handover(&mut self, number: DeviceNumber, batch: &Batch) -> Handover {
         let groups = self.groups.added_to(number);
-        let encoded_session = self.exchange().export_session(number, groups);
+        let stop_report = self.moving_stop_report(number);
+        let encoded_session = self.exchange().export_session(number, groups, stop_report);
         let (previous_stores, tombstones) = self.moves.export_history(number, &self.messages);
         let device = self.registry.device(number);
         let histories = self.sessions.put_histories(number).iter();
@@ -325,6 +326,7 @@ impl Area {
         self.moves.retain_aliases(number, |_| false, &mut tx);
         self.sessions.discard_hosted_session(number, &mut tx);
         self.groups.leave_all(&self.registry, number, &mut tx);
+        self.store_stopped(number, None, &mut tx);
         if self.registry[number].role() != Role::Returning {
             self.messages.on_deliveries_exported(number, peer);
         }

@@ -62,7 +62,7 @@ impl Area {
         {
             area.exchange().set_timer(number);
         }
-        area.recover_stopped(recovered, batch);
+        area.recover_stopped(recovered);
         Ok(area)
     }
 

@@ -244,6 +244,18 @@ impl Area {
         }
     }
 
+    /// Takes those deliveries back, because the device states that it has not failed. Behind a proxy, a broken link looks the same.
+    #[doc(hidden)]
+    pub fn clear_failed_deliveries(&mut self, device: &DeviceName, batch: &mut Batch) {
+        if let Ok(&Recipient { number, .. }) = self.served(device)
+            && self.messages.has_failures(number)
+        {
+            let mut tx = Transaction::default();
+            self.messages.clear_failures(number, &mut tx);
+            self.messages.commit(tx, batch);
+        }
+    }
+
     /// Like [`Self::count_failed_delivery`], for an MQTT client that left in an orderly way. It may have left before
     /// it could handle the message, so only the delivery of a suspect counts.
     #[doc(hidden)]

@@ -20,35 +20,48 @@ impl Area {
             return;
         }
         let mut commit = Commit::default();
-        if let Some(evidence) = evidence {
-            commit.set(keys::stopped(number), evidence.clone().into_bytes());
-            self.stopped.insert(number, evidence);
-        } else {
-            commit.remove(keys::stopped(number));
-            self.stopped.remove(&number);
-        }
+        self.store_stopped(number, evidence, &mut commit);
         batch.commit(commit);
     }
 
-    /// Iterates over the stopped devices that are served here, each with its evidence.
+    /// Returns the evidence of a stopped device.
     #[doc(hidden)]
-    pub fn stopped_devices(&self) -> impl Iterator<Item = (DeviceName, &str)> {
-        self.stopped.iter().filter_map(|(number, evidence)| {
-            let device = self.registry.get(*number).filter(|device| device.belongs_here())?;
-            Some((device.name, evidence.as_str()))
-        })
+    pub fn stop_evidence(&self, device: &DeviceName) -> Option<&str> {
+        self.stopped.get(&self.registry.device_number(device)?).map(String::as_str)
     }
 
-    /// Restores the reports, and deletes those of devices that have gone.
-    pub(super) fn recover_stopped(&mut self, recovered: &Recovered, batch: &mut Batch) {
+    /// Iterates over the stopped devices.
+    #[doc(hidden)]
+    pub fn stopped_devices(&self) -> impl Iterator<Item = DeviceName> {
+        self.stopped.keys().filter_map(|number| Some(self.registry.get(*number)?.name))
+    }
+
+    pub(super) fn store_stopped(
+        &mut self,
+        number: DeviceNumber,
+        evidence: Option<String>,
+        commit: &mut Commit,
+    ) {
+        if let Some(evidence) = evidence {
+            commit.set(keys::stopped(number), evidence.clone().into_bytes());
+            self.stopped.insert(number, evidence);
+        } else if self.stopped.remove(&number).is_some() {
+            commit.remove(keys::stopped(number));
+        }
+    }
+
+    /// Returns the report that moves with a device. An older gateway refuses a device that has one, so a second attempt omits it.
+    pub(super) fn moving_stop_report(&self, number: DeviceNumber) -> Option<String> {
+        if self.has_older_reader() || self.moves.was_refused(number) {
+            return None;
+        }
+        self.stopped.get(&number).cloned()
+    }
+
+    pub(super) fn recover_stopped(&mut self, recovered: &Recovered) {
         for (key, value) in recovered.keyed.iter().filter(|(key, _)| key.starts_with(keys::STOPPED)) {
-            let device = keys::parse_numbered(key).and_then(|(number, _)| self.registry.get(number));
-            if let Some(device) = device.filter(|device| device.belongs_here()) {
-                self.stopped.insert(device.number, String::from_utf8_lossy(value).into_owned());
-            } else {
-                let mut commit = Commit::default();
-                commit.remove(key.clone());
-                batch.commit(commit);
+            if let Some((number, _)) = keys::parse_numbered(key) {
+                self.stopped.insert(number, String::from_utf8_lossy(value).into_owned());
             }
         }
     }

@@ -18,17 +18,25 @@ pub(crate) struct ImportedSession {
     pub(crate) session: Option<Session>,
     pub(crate) groups: Vec<DeviceName>,
     pub(crate) deliveries: ImportedDeliveries,
+    /// The evidence with which its library has stopped.
+    pub(crate) stop_report: Option<String>,
 }
 
 impl Exchange<'_> {
     /// Encodes a device's id, hosted session and groups for a move. The result is empty if it has none of them.
-    pub(crate) fn export_session(&self, number: DeviceNumber, groups: Vec<DeviceName>) -> Vec<u8> {
+    pub(crate) fn export_session(
+        &self,
+        number: DeviceNumber,
+        groups: Vec<DeviceName>,
+        stop_report: Option<String>,
+    ) -> Vec<u8> {
         let id = self.registry.stored_id(number);
         let session = self.sessions.session(number);
         let mut out = Vec::new();
         let is_member = |group: &_| self.groups.has_now(group, &self.registry[number]);
         let deliveries = self.messages.export_deliveries(number, is_member);
-        if id.is_none() && session.is_none() && groups.is_empty() && deliveries.is_empty() {
+        let needs_deliveries = !deliveries.is_empty() || stop_report.is_some();
+        if id.is_none() && session.is_none() && groups.is_empty() && !needs_deliveries {
             return out;
         }
         put_list(id, &mut out, |id, out| put_length_prefixed(id.as_str().as_bytes(), out));
@@ -42,11 +50,14 @@ impl Exchange<'_> {
             put_list(session.correlations.values(), out, |data, out| put_length_prefixed(data, out));
         });
         // An empty list is omitted, because an older gateway refuses a device with further bytes.
-        if !groups.is_empty() || !deliveries.is_empty() {
+        if !groups.is_empty() || needs_deliveries {
             put_list(groups, &mut out, |group, out| put_length_prefixed(group.trimmed(), out));
         }
-        if !deliveries.is_empty() {
+        if needs_deliveries {
             put_length_prefixed(&deliveries, &mut out);
+        }
+        if let Some(evidence) = stop_report {
+            put_length_prefixed(evidence.as_bytes(), &mut out);
         }
         out
     }
@@ -90,8 +101,11 @@ impl Exchange<'_> {
             if cursor.remaining() > 0 { cursor.length_prefixed(WHAT, bytes.len())? } else { &[] };
         let deliveries = ImportedDeliveries::decode(deliveries)
             .ok_or_else(|| cursor.error(WHAT, DecodeErrorKind::Name))?;
+        let evidence =
+            (cursor.remaining() > 0).then(|| cursor.length_prefixed(WHAT, bytes.len())).transpose()?;
+        let stop_report = evidence.map(|text| String::from_utf8_lossy(text).into_owned());
         cursor.finish(WHAT)?;
-        Ok(ImportedSession { id: id.pop(), session: session.pop(), groups, deliveries })
+        Ok(ImportedSession { id: id.pop(), session: session.pop(), groups, deliveries, stop_report })
     }
 }
 
