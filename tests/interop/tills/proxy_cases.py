@@ -57,12 +57,15 @@ def long_property_arrives(till: Till, gateway: Gateway) -> None:
 
 def broken_links_are_not_failed_deliveries(till: Till, gateway: Gateway) -> None:
     """The link breaks between the till and the proxies, which hide that from the gateway."""
-    requests = gateway.request(till.name, 8)
-    if till.is_http:
-        # This would dead-letter a native message, because nginx's close looks like a crash of the device.
-        till.proxy.drop_responses(requests[0].body.encode(), DELIVERIES_MAX + 1)
-    till.proxy.start_faults(seed=1)
+    # Only a message that is alone in flight can count as failed.
+    requests = gateway.request(till.name, 1)
+    till.proxy.drop_responses(requests[0].body.encode(), DELIVERIES_MAX + 1)
     till.start()
+    till.wait_until("the confirmation", lambda: gateway.waiting(till.name) == 0)
+    gateway.check_no_dead_letters()
+
+    requests += gateway.request(till.name, 7)
+    till.proxy.start_faults(seed=1)
     till.wait_until_done(requests[-1])
     while set(till.proxy.faults) != set(Fault):
         check(len(requests) < 100, f"the only faults were {till.proxy.faults}")

@@ -15,6 +15,7 @@ pub struct DeviceBuilder {
     tls: Option<Connector>,
     proxy: Option<ForwardProxy>,
     downloads: DownloadOptions,
+    keeps_refused: bool,
 }
 
 impl DeviceBuilder {
@@ -25,6 +26,7 @@ impl DeviceBuilder {
             tls: None,
             proxy: None,
             downloads: DownloadOptions::default(),
+            keeps_refused: false,
         }
     }
 
@@ -48,6 +50,11 @@ impl DeviceBuilder {
         Self { downloads, ..self }
     }
 
+    /// Sets whether a put that the gateway refuses stays in the store, until [`Device::resend`] or [`Device::remove_refused`].
+    pub fn keep_refused(self, keeps_refused: bool) -> Self {
+        Self { keeps_refused, ..self }
+    }
+
     /// Opens the store at `options.place`, and starts to connect.
     pub async fn open(self) -> Result<Device, DeviceError> {
         match self.options.place.clone() {
@@ -62,7 +69,12 @@ impl DeviceBuilder {
 
     /// Like [`Self::open`], but uses `store` and ignores `options.place`.
     pub fn open_on(self, store: impl DeviceStore) -> Device {
-        let transport = Transport { tls: self.tls, proxy: self.proxy, ..Transport::default() };
+        let transport = Transport {
+            tls: self.tls,
+            proxy: self.proxy,
+            keeps_refused: self.keeps_refused,
+            ..Transport::default()
+        };
         Device::open_with_transport(self.id, self.options, store, transport, self.downloads)
     }
 }

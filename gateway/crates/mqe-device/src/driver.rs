@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use super::link::{
     Link, LinkEvent, Output, Peer, Relay, RetryDelayTracker, SocketFactory, SuspectAddresses, entries,
 };
+use super::refused::RefusedPuts;
 use super::status::increment;
 use super::storage::{DeviceStore, Entry};
 use super::{
@@ -55,14 +56,8 @@ pub(super) enum Command {
     Decide { uid: Uid, decision: Decision, reply: oneshot::Sender<bool> },
     /// Sets the token for later connections.
     SetToken { token: Bytes, reply: oneshot::Sender<()> },
-}
-
-/// The outcome of a put, on its way to the application.
-#[derive(Debug)]
-pub(super) struct PutReport {
-    pub(super) sequence: Sequence,
-    pub(super) outcome: PutOutcome,
-    pub(super) refused: Option<Box<RefusedPut>>,
+    /// Lists the refused puts in the store.
+    ListRefused { reply: oneshot::Sender<Vec<RefusedPut>> },
 }
 
 /// The application's decision on a message.
@@ -85,7 +80,7 @@ struct PendingWrite {
     /// The number of messages in `deliveries` that were downloaded.
     downloads: usize,
     deliveries: Vec<Delivery>,
-    put_outcomes: Vec<PutReport>,
+    put_outcomes: Vec<(Sequence, PutOutcome)>,
     changes: Vec<(oneshot::Sender<Vec<Sequence>>, Vec<Sequence>)>,
     decisions: Vec<oneshot::Sender<bool>>,
 }
@@ -137,7 +132,7 @@ pub(super) struct Driver<S> {
     status: Status,
     commands: mpsc::Receiver<Box<Command>>,
     inbox: mpsc::UnboundedSender<Box<Delivery>>,
-    outcomes: mpsc::UnboundedSender<PutReport>,
+    outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
     status_sender: watch::Sender<Status>,
     long_put_parts: Arc<AtomicU64>,
 }
@@ -153,13 +148,15 @@ pub struct Transport {
     pub relay: Option<Relay>,
     pub sockets: Option<SocketFactory>,
     pub traffic: Arc<Traffic>,
+    /// Whether a refused put stays in the store.
+    pub keeps_refused: bool,
 }
 
 /// The driver's ends of the channels to the application.
 pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<Box<Command>>,
     pub(super) inbox: mpsc::UnboundedSender<Box<Delivery>>,
-    pub(super) outcomes: mpsc::UnboundedSender<PutReport>,
+    pub(super) outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
     pub(super) status_sender: watch::Sender<Status>,
     pub(super) progress: watch::Sender<Option<DownloadProgress>>,
     pub(super) long_put_parts: Arc<AtomicU64>,
@@ -278,6 +275,7 @@ impl<S: DeviceStore> Driver<S> {
                 if std::mem::take(&mut self.has_new_token) {
                     self.reset_protocol();
                 }
+                self.protocol.set_clears_failures(!self.may_have_crashed_on_message());
                 self.protocol.connected(now());
             }
             LinkEvent::Broken(error) => self.on_disconnect(error.to_string(), None),
@@ -292,6 +290,12 @@ impl<S: DeviceStore> Driver<S> {
                 }
             }
         }
+    }
+
+    /// Returns whether an unconfirmed message may have ended the device's previous run. Only the application's decision or the
+    /// loading of a download can fail on one, and a later connection of this run follows a broken link.
+    fn may_have_crashed_on_message(&self) -> bool {
+        self.status.sessions == 0 && (self.options.intake != ReceiveMode::Store || self.downloads.has_idle())
     }
 
     /// Handles a lost connection, and schedules a reconnect after a delay.
@@ -340,6 +344,7 @@ impl<S: DeviceStore> Driver<S> {
                     self.options.token = token;
                     let _ = reply.send(());
                 }
+                Command::ListRefused { reply } => _ = reply.send(self.store.content().refused.list()),
             }
             next = self.commands.try_recv().ok().map(|command| *command);
         }
@@ -467,8 +472,13 @@ impl<S: DeviceStore> Driver<S> {
                     PutOutcome::Refused(_) => increment(&counts.put_refused, 1),
                     PutOutcome::Busy(_) => {}
                 }
-                let refused = self.refused_put(sequence, outcome).map(Box::new);
-                self.pending.put_outcomes.push(PutReport { sequence, outcome, refused });
+                if let PutOutcome::Refused(reason) = outcome
+                    && self.transport.keeps_refused
+                {
+                    // The record of the outcome is already staged.
+                    self.pending.entries.insert(0, RefusedPuts::entry(sequence, reason));
+                }
+                self.pending.put_outcomes.push((sequence, outcome));
             }
             Action::Empty => {
                 self.fenced_count = 0;
@@ -493,15 +503,6 @@ impl<S: DeviceStore> Driver<S> {
     /// Recreates the state machine from the store. All staged entries must be durable.
     fn reset_protocol(&mut self) {
         self.protocol = new_protocol(&self.options, self.downloads.options, &self.store).with_id(self.id);
-    }
-
-    /// Returns a put if it was refused. The store has it until its outcome is written.
-    fn refused_put(&self, sequence: Sequence, outcome: PutOutcome) -> Option<RefusedPut> {
-        let PutOutcome::Refused(reason) = outcome else { return None };
-        let stored = self.store.content().state.outbox.get(&sequence)?;
-        let message = DeviceMessage::from_envelope(&stored.envelope, stored.payload.clone()).ok()?;
-        let put = NewPut { queue: stored.queue, queue_manager: stored.queue_manager, message };
-        Some(RefusedPut { sequence, reason, put })
     }
 
     fn on_delivery(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {

@@ -3,6 +3,8 @@
 use std::str::FromStr;
 use std::{env, fmt, io};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -57,7 +59,7 @@ impl ForwardProxy {
         }
         let mut request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n");
         if let Some(credentials) = &self.credentials {
-            request += &format!("Proxy-Authorization: Basic {}\r\n", base64(credentials));
+            request += &format!("Proxy-Authorization: Basic {}\r\n", BASE64_STANDARD.encode(credentials));
         }
         request += "\r\n";
 
@@ -81,7 +83,7 @@ impl FromStr for ForwardProxy {
         let (credentials, address) = match authority.rsplit_once('@') {
             Some((login, address)) => {
                 let (user, password) = login.split_once(':').unwrap_or((login, ""));
-                (Some(percent_decode(&format!("{user}:{password}")).ok_or(InvalidProxyUrl)?), address)
+                (Some(percent_decode_str(&format!("{user}:{password}")).collect()), address)
             }
             None => (None, authority),
         };
@@ -121,32 +123,6 @@ fn is_host_and_port(address: &str) -> bool {
     !host.is_empty() && host.bytes().all(is_allowed) && port.parse::<u16>().is_ok()
 }
 
-fn percent_decode(text: &str) -> Option<Vec<u8>> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.extend(hex::decode(digits).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    Some(bytes)
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for chunk in bytes.chunks(3) {
-        let mut group = [0; 4];
-        group[1..=chunk.len()].copy_from_slice(chunk);
-        let bits = u32::from_be_bytes(group) as usize;
-        for index in 0..4 {
-            let digit = ALPHABET[(bits >> (18 - 6 * index)) & 63];
-            text.push(if index <= chunk.len() { digit.into() } else { '=' });
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -158,7 +134,7 @@ mod tests {
             ("http://[::1]:3128/", Some(("[::1]:3128", None))),
             ("http://till:p%40ss:%25@proxy:80", Some(("proxy:80", Some("till:p@ss:%")))),
             ("http://till@proxy:80", Some(("proxy:80", Some("till:")))),
-            ("http://till:%4@proxy:80", None),
+            ("http://till:%4@proxy:80", Some(("proxy:80", Some("till:%4")))),
             ("https://proxy:3128", None),
             ("proxy:3128", None),
             ("http://proxy", None),
@@ -178,12 +154,5 @@ mod tests {
     fn debug_output_omits_the_credentials() {
         let proxy: ForwardProxy = "http://till:secret@proxy:80".parse().unwrap();
         assert_eq!(format!("{proxy:?}"), r#"ForwardProxy { address: "proxy:80", .. }"#);
-    }
-
-    #[test]
-    fn base64_matches_rfc_4648() {
-        for (text, expected) in [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foobar", "Zm9vYmFy")] {
-            assert_eq!(base64(text.as_bytes()), expected);
-        }
     }
 }

@@ -18,6 +18,7 @@ mod link;
 mod memory;
 mod options;
 mod poller;
+mod refused;
 mod released;
 mod status;
 mod storage;
@@ -50,6 +51,7 @@ pub use link::{Relay, RelayedSocket, SocketFactory};
 pub use memory::{MemoryDisk, MemoryStore};
 pub use options::{DeviceOptions, ReceiveMode, Route, StateLocation};
 pub use poller::{PollFailurePolicy, Poller, Trigger};
+pub use refused::RefusedPut;
 #[doc(hidden)]
 pub use released::*;
 #[doc(hidden)]
@@ -57,7 +59,7 @@ pub use status::Traffic;
 pub use status::{Counts, Status};
 pub use storage::{DeviceStore, Entry, StateError, StoreContent, StoredMessage};
 
-use driver::{Command, Decision, Driver, PutReport};
+use driver::{Command, Decision, Driver};
 
 /// A received message.
 #[derive(Debug, Clone, PartialEq)]
@@ -133,18 +135,6 @@ pub struct NewPut {
     pub message: DeviceMessage,
 }
 
-/// A put that the gateway has refused permanently. See [`Device::take_refused`].
-#[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
-pub struct RefusedPut {
-    /// The number that the put had.
-    pub sequence: Sequence,
-    /// The gateway's reason.
-    pub reason: Reason,
-    /// The put, which [`Device::put`] sends again under a new number.
-    pub put: NewPut,
-}
-
 /// The result of [`Device::flush`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FlushResult {
@@ -194,9 +184,7 @@ pub struct Device {
     /// Commands and messages are boxed, because even an empty channel has room for 32.
     commands: mpsc::Sender<Box<Command>>,
     inbox: mpsc::UnboundedReceiver<Box<Delivery>>,
-    outcomes: mpsc::UnboundedReceiver<PutReport>,
-    /// The refused puts of the latest flush.
-    refused: Vec<RefusedPut>,
+    outcomes: mpsc::UnboundedReceiver<(Sequence, PutOutcome)>,
     status: watch::Receiver<Status>,
     download: watch::Receiver<Option<DownloadProgress>>,
     long_put_parts: Arc<AtomicU64>,
@@ -341,7 +329,7 @@ impl Device {
             },
         );
         let task = tokio::spawn(Box::new(driver).run());
-        Self { commands, inbox, outcomes, refused: Vec::new(), status, download, long_put_parts, task }
+        Self { commands, inbox, outcomes, status, download, long_put_parts, task }
     }
 
     /// Returns the next message, or `None` if none arrives within `wait`, even during a download. This method is
@@ -377,7 +365,7 @@ impl Device {
     /// Takes one of the outcomes that [`Device::flush`] would return, without waiting.
     #[doc(hidden)]
     pub fn try_outcome(&mut self) -> Option<(Sequence, PutOutcome)> {
-        self.outcomes.try_recv().ok().map(|report| (report.sequence, report.outcome))
+        self.outcomes.try_recv().ok()
     }
 
     /// Marks messages as processed by the application. The change is durable when this returns.
@@ -432,20 +420,9 @@ impl Device {
     /// Waits until all puts have an outcome, or until the timeout.
     pub async fn flush(&mut self, wait: Duration) -> Result<FlushResult, DeviceError> {
         self.until(wait, |status| status.open_puts == 0).await?;
-        let mut outcomes = Vec::new();
-        self.refused.clear();
-        while let Ok(PutReport { sequence, outcome, refused }) = self.outcomes.try_recv() {
-            outcomes.push((sequence, outcome));
-            self.refused.extend(refused.map(|refused| *refused));
-        }
+        let outcomes = std::iter::from_fn(|| self.outcomes.try_recv().ok()).collect();
         let open = self.status.borrow().open_puts;
         Ok(FlushResult { outcomes, open })
-    }
-
-    /// Takes the puts that the latest [`Device::flush`] has reported as refused. They are no longer in the store, and
-    /// the next flush discards them.
-    pub fn take_refused(&mut self) -> Vec<RefusedPut> {
-        std::mem::take(&mut self.refused)
     }
 
     /// Sets the token for later connections, and keeps the current one open. The token is not stored.

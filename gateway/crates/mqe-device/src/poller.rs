@@ -25,6 +25,7 @@ pub struct Poller {
     tls: Option<Connector>,
     proxy: Option<ForwardProxy>,
     downloads: DownloadOptions,
+    keeps_refused: bool,
     interval: Duration,
     after_failure: PollFailurePolicy,
     due: Option<Instant>,
@@ -55,6 +56,7 @@ impl Poller {
             tls: None,
             proxy: None,
             downloads,
+            keeps_refused: false,
             interval,
             after_failure,
             due,
@@ -75,6 +77,11 @@ impl Poller {
     /// Polls with these options for downloads.
     pub fn with_downloads(self, downloads: DownloadOptions) -> Self {
         Self { downloads, ..self }
+    }
+
+    /// Like [`DeviceBuilder::keep_refused`](crate::DeviceBuilder::keep_refused).
+    pub fn keep_refused(self, keeps_refused: bool) -> Self {
+        Self { keeps_refused, ..self }
     }
 
     /// Sets the token for later polls.
@@ -106,7 +113,7 @@ impl Poller {
         }
         self.due = Instant::now().checked_add(self.interval).filter(|_| !self.interval.is_zero());
         let builder = Device::builder(self.options.clone()).tls(self.tls.clone()).proxy(self.proxy.clone());
-        let mut device = builder.downloads(self.downloads).open().await?;
+        let mut device = builder.downloads(self.downloads).keep_refused(self.keeps_refused).open().await?;
         device.until(self.options.connect_timeout, |status| status.ready || status.trouble.is_some()).await?;
         if device.status().sessions == 0 && self.after_failure == PollFailurePolicy::Stop {
             self.due = None;

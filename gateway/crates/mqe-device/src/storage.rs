@@ -8,6 +8,7 @@ use mqe::Uid;
 use mqe::device_end::{DeviceRecord, DeviceState};
 
 use super::download_store::DownloadStore;
+use super::refused::RefusedPuts;
 
 /// The start of the envelope of a record whose payload is in a file. The rest of the envelope identifies the file, and
 /// the record's payload holds the real envelope. No valid envelope starts like this, so a release that does not know
@@ -48,11 +49,15 @@ pub struct StoreContent {
     unused: BTreeMap<u64, StoredMessage>,
     positions: HashMap<Uid, u64>,
     next_position: u64,
+    pub(super) refused: RefusedPuts,
 }
 
 impl StoreContent {
     /// Applies an entry.
     pub fn apply(&mut self, entry: &Entry) {
+        if self.refused.apply(entry, &self.state) {
+            return;
+        }
         match entry {
             Entry::Record(record) => {
                 self.state.apply(record);
@@ -106,7 +111,7 @@ impl StoreContent {
             DeviceRecord::Noted { uid, .. } => self.positions.contains_key(uid),
             _ => false,
         };
-        let mut entries = Vec::new();
+        let mut entries = Vec::from_iter(self.refused.snapshot());
         let mut settled = Vec::new();
         for stored in self.unused.values() {
             let StoredMessage { uid, deliveries, envelope, payload } = stored.clone();

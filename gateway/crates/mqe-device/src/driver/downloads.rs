@@ -70,6 +70,10 @@ impl Downloads {
         self.active.len()
     }
 
+    pub(super) fn has_idle(&self) -> bool {
+        !self.idle.is_empty()
+    }
+
     /// Keeps the active payloads for the next connection. Their progress stays published.
     pub(super) fn interrupt(&mut self) {
         self.idle.extend(self.active.drain(..).map(|active| active.name));

@@ -161,24 +161,52 @@ async fn tunnel_tries_each_address_and_reports_refusals() {
 }
 
 #[tokio::test]
-async fn refused_put_can_be_sent_again() {
+async fn refused_put_outlasts_a_crash_until_it_is_sent_again_or_removed() {
     let gateway = Gateway::start().await;
-    let mut device =
-        Device::open(DeviceOptions { intake: ReceiveMode::Off, ..gateway.options() }).await.unwrap();
+    let options = DeviceOptions { intake: ReceiveMode::Off, ..gateway.options() };
+    let builder = Device::builder(options.clone()).keep_refused(true);
+    let mut device = builder.clone().open().await.unwrap();
     let mut connection = gateway.accept().await;
-    let put = new_put("sale".into());
-    let sequence = device.put(put.clone()).await.unwrap();
-    let (request, _) = connection.frame().await;
-    connection.send(request, Frame::PutAnswer(sequence, PutOutcome::Refused(Reason::FORMAT_ERROR))).await;
+    let puts = ["sale", "test"].map(|text| new_put(text.into()));
+    for put in &puts {
+        let sequence = device.put(put.clone()).await.unwrap();
+        let (request, _) = connection.frame().await;
+        connection.send(request, Frame::PutAnswer(sequence, PutOutcome::Refused(Reason::FORMAT_ERROR))).await;
+    }
     device.flush(DEADLINE).await.unwrap();
+    device.crash().await;
 
-    let [refused] = &device.take_refused()[..] else { panic!("expected one refused put") };
-    assert_eq!((refused.sequence, refused.reason, &refused.put), (sequence, Reason::FORMAT_ERROR, &put));
-    let sequence = device.put(refused.put.clone()).await.unwrap();
-    let (request, _) = connection.frame().await;
-    connection.send(request, Frame::PutAnswer(sequence, PutOutcome::Taken)).await;
-    assert_eq!(device.flush(DEADLINE).await.unwrap().outcomes, [(sequence, PutOutcome::Taken)]);
-    assert_eq!(device.take_refused(), []);
+    let StateLocation::Memory(disk) = &options.place else { panic!("expected a store in memory") };
+    let content = disk.open().content().clone();
+    let mut compacted = StoreContent::default();
+    for entry in content.snapshot() {
+        compacted.apply(&entry);
+    }
+    assert_eq!(compacted, content);
+
+    let mut device = builder.open().await.unwrap();
+    let [sale, test] = &device.refused().await.unwrap()[..] else { panic!("expected two refused puts") };
+    assert_eq!((sale.reason, [&sale.put, &test.put]), (Reason::FORMAT_ERROR, puts.each_ref()));
+    assert_eq!(device.resend(sale.clone()).await, Ok(Some(Sequence(3))));
+    assert_eq!(device.resend(sale.clone()).await, Ok(None));
+    device.remove_refused(test).await.unwrap();
+    assert_eq!((device.refused().await, device.status().open_puts), (Ok(Vec::new()), 1));
+}
+
+#[tokio::test]
+async fn only_a_device_that_cannot_have_crashed_on_a_message_clears_its_failures() {
+    for (intake, is_first_cleared) in [(ReceiveMode::Store, true), (ReceiveMode::Ask, false)] {
+        let gateway = Gateway::start().await;
+        let _device = Device::open(DeviceOptions { intake, ..gateway.options() }).await.unwrap();
+        for is_cleared in [is_first_cleared, true] {
+            let mut connection = gateway.accept().await;
+            let get = connection.expect_get().await;
+            connection.end(get, 0).await;
+            // A second request shows that the session has begun.
+            connection.expect_get().await;
+            assert_eq!(connection.hello.get("clear_failures").is_some(), is_cleared, "{intake:?}");
+        }
+    }
 }
 
 #[tokio::test]
