@@ -112,6 +112,11 @@ impl Client {
             } else {
                 shared.protocols.http.clone()
             },
+            mqtt_listeners: if protocol == DeviceProtocol::Http {
+                String::new()
+            } else {
+                shared.protocols.mqtt.clone()
+            },
             inbox_sender,
             outcomes: std::sync::Mutex::default(),
             sockets,
@@ -234,6 +239,8 @@ pub(super) struct Endpoint {
     notices: Notices,
     /// For an MQTT device, the addresses to which [`Network::http`] leads.
     http_listeners: String,
+    /// For an MQTT device: the listeners whose hosts it trusts, if it was given no HTTP listener.
+    mqtt_listeners: String,
     inbox_sender: mpsc::UnboundedSender<Box<Received>>,
     outcomes: std::sync::Mutex<VecDeque<(Sequence, PutOutcome)>>,
     sockets: Option<SocketFactory>,

@@ -4,11 +4,12 @@
 //! `noted` set until it is confirmed. The store also has the latest URL, because no notice follows a confirmation whose
 //! response was lost.
 //!
-//! A sender may be able to forge a notice, so a device that knows its gateway's HTTP listeners sends its token to no
-//! other address.
+//! A sender may be able to forge a notice, so a device sends its token only to its gateway's HTTP listeners, or if it
+//! was given none, to the host of an MQTT listener.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode, Uri};
@@ -23,6 +24,7 @@ use super::http::Connection;
 use super::mqtt::has_packet_id;
 use super::{ConnectionResult, Endpoint};
 use crate::fleet::shared::lock;
+use crate::proxy::nth_address;
 
 /// The first bytes of every notice.
 pub(super) const PREFIX: &[u8] = b"{\"mqe_download\":";
@@ -141,7 +143,6 @@ async fn unconfirmed(endpoint: &Endpoint) -> Option<Uid> {
 }
 
 /// Connects to the gateway's HTTP listener, by the route of the HTTP devices, with its other nodes and injected faults.
-/// Only a device that was given no listener connects to an unknown host of the latest notice.
 async fn connect(endpoint: &Endpoint) -> anyhow::Result<Connection<'_>> {
     let url: Uri = endpoint.read(|state| state.address.clone()).await.ok_or(NoticeError::Invalid)?.parse()?;
     let authority = url.authority().ok_or(NoticeError::Invalid)?;
@@ -162,10 +163,21 @@ async fn connect(endpoint: &Endpoint) -> anyhow::Result<Connection<'_>> {
     };
     let route = match &endpoint.network.http {
         Some(route) if is_known => route.clone(),
-        _ => Route::To(address),
+        _ if is_known => Route::To(address),
+        _ => {
+            let node = endpoint.node.load(Ordering::Relaxed);
+            Route::To(format!("{}:{port}", trusted_host(&endpoint.mqtt_listeners, node, authority.host())))
+        }
     };
     let socket = endpoint.dial_route(&route, tls).await?;
     Connection::over(endpoint, socket, authority.to_string(), url.path().to_owned()).await
+}
+
+/// Returns the host of a notice if a listener has it, and otherwise that of the current node.
+fn trusted_host<'a>(listeners: &'a str, node: usize, host: &str) -> &'a str {
+    let host_of = |listener: &'a str| listener.trim().rsplit_once(':').map_or(listener, |(host, _)| host);
+    let named = listeners.split(',').map(host_of).find(|own| own.eq_ignore_ascii_case(host));
+    named.unwrap_or_else(|| host_of(nth_address(listeners, node)))
 }
 
 /// Connects as an HTTP device does, and takes only the path from the notice.
@@ -175,4 +187,16 @@ async fn connect_to_own_listener<'a>(endpoint: &'a Endpoint, path: &str) -> anyh
     let route = endpoint.network.http.clone().unwrap_or_else(|| Route::To(endpoint.http_listeners.clone()));
     let socket = endpoint.dial_route(&route, endpoint.network.tls.as_ref()).await?;
     Connection::over(endpoint, socket, "gateway".to_owned(), path[start..].to_owned()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notice_cannot_name_another_host() {
+        for (host, expected) in [("a", "a"), ("[::1]", "[::1]"), ("A", "a"), ("elsewhere", "b"), ("", "b")] {
+            assert_eq!(trusted_host("a:1883, b:1883,[::1]:1883", 1, host), expected);
+        }
+    }
 }
