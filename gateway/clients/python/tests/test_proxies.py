@@ -1,9 +1,13 @@
 """Tests that only the gateway's own responses decide anything, and the requests that a proxy needs."""
 
+import sqlite3
+import subprocess
 import sys
+import tempfile
 import threading
+from pathlib import Path
 
-from fake_gateway import LOSE_REQUEST, TIMEOUT, DeviceTest, page, response
+from fake_gateway import LOSE_REQUEST, LOSE_RESPONSE, TIMEOUT, DeviceTest, page, response
 
 from mqe_device import InvalidInputError, RestoredDatabaseError
 
@@ -89,7 +93,45 @@ class ProxyTest(DeviceTest):
         self.gateway.add("a")
         self.assertRaises(ZeroDivisionError, self.device.receive, lambda message: 1 / 0, TIMEOUT)
         self.assertRaises(SystemExit, self.device.receive, lambda message: sys.exit(1), TIMEOUT)
+        self.device.receive(self.record, TIMEOUT)
         self.assertEqual(len(self.gateway.lines("/a/failed")), 2)
+
+    def test_crash_is_reported_once_by_the_next_process(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        path = Path(folder.name) / "till.db"
+        self.gateway.add("a")
+        script = (
+            "import os, sqlite3, sys, mqe_device\n"
+            "device = mqe_device.Device(sys.argv[1], 'TILL:1', sqlite3.connect(sys.argv[2]))\n"
+            "device.run(lambda message: os._exit(3))"
+        )
+        crash = subprocess.run([sys.executable, "-c", script, self.gateway.url, path], check=False)
+        self.assertEqual(crash.returncode, 3)
+
+        self.db = sqlite3.connect(path)
+        self.addCleanup(self.db.close)
+        self.gateway.overrides["/failed"] = [LOSE_RESPONSE]
+        for uid in "bc":
+            self.gateway.add(uid)
+            self.open()
+            self.assertTrue(self.device.receive(lambda message: None, TIMEOUT))
+        [(line, headers)] = [request for request in self.gateway.requests if "/failed" in request[0]]
+        self.assertIn("/a/failed", line)
+        self.assertIn("mq-reported-failures", headers["Prefer"])
+
+    def test_put_that_a_proxy_never_passes_can_be_set_aside(self):
+        self.send("long", "short", "other")
+        self.gateway.overrides["/queues/"] = [LOSE_RESPONSE, *[page(413)] * 99]
+        while not self.gateway.puts:
+            self.assertFalse(self.device.flush(0))
+        long, _, other = self.device.pending()
+        for put in (other, long, long):
+            self.device.set_aside(put)
+        self.gateway.overrides.clear()
+        self.assertTrue(self.device.flush(TIMEOUT))
+        self.assertEqual(self.gateway.bodies(), [b"long", b"short"])
+        self.assertEqual([put.body for put in self.device.refused()], [b"long", b"other"])
 
     def test_refused_put_is_sent_again_once_with_a_new_token(self):
         self.gateway.overrides["/queues/"] = [response(403, reason=2035)]

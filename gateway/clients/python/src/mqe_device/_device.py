@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import quote
 
+from ._attempt import Attempt
 from ._directory import Directory
 from ._errors import (
     DeviceError,
@@ -100,7 +101,12 @@ class Device:
         if download_directory is None and (file := self._store.file()):
             download_directory = f"{file}-downloads"
         directory = Directory(None if download_directory is None else Path(download_directory).absolute())
-        self._inbox = Inbox(self._link, directory, self._is_new, body_files=body_files, overtaking=overtaking)
+        self._attempt = Attempt(self._store.file())
+        if self._attempt.outlasts_crash:
+            self._link.promise_failure_reports()
+        self._inbox = Inbox(
+            self._link, directory, self._attempt, self._is_new, body_files=body_files, overtaking=overtaking
+        )
         self._settlement: _Settlement | None = None
         # The message to handle again. Polling for it would count towards the delivery limit.
         self._held: Delivery | None = None
@@ -241,6 +247,14 @@ class Device:
             raise InvalidInputError("a result has no queue")
         self._store.resend(put, put.destination if queue is None else check_address(queue))
 
+    def set_aside(self, put: Put) -> None:
+        """Move a waiting put to `refused`, such as one that a proxy never passes. It may have been sent.
+
+        Like `flush`, this must not run concurrently with `run`, `receive` or `flush`.
+        """
+        with self._operation():
+            self._store.set_aside(put)
+
     def set_token(self, token: str | None) -> None:
         """Use another token from the next request on. Safe in any thread and in a handler."""
         self._link.set_token(token)
@@ -352,6 +366,7 @@ class Device:
         try:
             if not self._is_checked:
                 self._checkpoint()
+            self._report_failed_attempt()
             wait = min(self._poll_seconds, self._until_next_put(), max(0.0, deadline - time.monotonic()))
             delivery = self._inbox.next(math.ceil(wait))
         except Unavailable as error:
@@ -360,6 +375,19 @@ class Device:
             return None
         self._receiving.reset()
         return delivery
+
+    @database_outages()
+    def _report_failed_attempt(self) -> None:
+        """Make an exception or crash count towards the delivery limit, before the message is sent again."""
+        uid = self._attempt.unfinished()
+        if not uid:
+            return
+        is_handled = self._store.is_handled(uid)
+        self._link.connect()
+        # A repeated report would count twice.
+        self._attempt.end()
+        if not is_handled:
+            self._link.notify(f"{_message_path(uid)}/failed")
 
     def _is_withdrawn(self, message: Message) -> bool:
         """Return whether the gateway is known to have removed a held message, or made it a dead letter."""
@@ -396,27 +424,28 @@ class Device:
         except Release as release:
             query = f"?delay={release.delay}" if release.delay else ""
             self._settlement = _Settlement("POST", f"{path}/release{query}", condition)
+            self._attempt.end()
             # Keep the file for the next delivery.
             return True
         except Wait as wait:
             self._hold(delivery)
             self._receiving.wait(wait.seconds)
             return False
-        except (Exception, SystemExit) as error:
-            if isinstance(error, Exception) and is_temporary(error):
+        except Exception as error:
+            if is_temporary(error):
                 self._hold(delivery)
                 _postpone(self._receiving, "store a message", Unavailable(f"{type(error).__name__}: {error}"))
                 return False
             if isinstance(error, (TransactionError, StorageError)):
                 # The program is at fault, and not the message.
                 self._hold(delivery)
-            else:
-                self._link.notify(f"{path}/failed")
             raise
+        self._attempt.end()
         self._inbox.discard(delivery.digest)
         return is_called
 
     def _call(self, handler: Callable[[Message], object], delivery: Delivery) -> None:
+        self._attempt.begin(delivery.message.uid)
         try:
             with self._store.handling(delivery.message.uid):
                 call_handler(handler, self._inbox.with_file(delivery))
@@ -427,6 +456,7 @@ class Device:
             raise
 
     def _hold(self, delivery: Delivery) -> None:
+        self._attempt.end()
         self._held = delivery
         self._link.abort()
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from urllib.parse import quote
 
+from ._attempt import Attempt
 from ._directory import DIGEST, FILES_MAX, SHORT, Directory
 from ._download import Download
 from ._exchange import Response, Stream, Unavailable, interrupt
@@ -16,9 +17,6 @@ from ._messages import FileMessage, Message, parse_message
 
 # The first mismatch can come from a power cut. The later ones are of bodies fetched from their start.
 MISMATCHES_MAX = 3
-
-# A proxy refuses a response with long headers.
-_SEPARATE_PROPERTIES = {"Prefer": "mq-separate-properties"}
 
 _log = logging.getLogger("mqe_device")
 
@@ -43,6 +41,7 @@ class Inbox:
         self,
         link: Link,
         directory: Directory,
+        attempt: Attempt,
         needs_body: Callable[[Message], bool],
         *,
         body_files: bool,
@@ -51,6 +50,7 @@ class Inbox:
         self.is_stopped = False
         self._link = link
         self._directory = directory
+        self._attempt = attempt
         self._needs_body = needs_body
         self._body_files = body_files
         self._overtaking = overtaking
@@ -148,7 +148,7 @@ class Inbox:
         size = self._directory.sizes().get(digest, 0)
         # Repeat the last byte, because the range after a complete file would be refused.
         headers = {"Range": f"bytes={size - 1}-", "If-Range": f'"{digest}"'} if size else {}
-        response = self._link.request("GET", path, {**headers, **_SEPARATE_PROPERTIES})
+        response = self._link.request("GET", path, headers)
         if size and response.status in (412, 416):
             self._directory.remove(digest)
             return None
@@ -211,7 +211,10 @@ class Inbox:
             if self._body_files:
                 message = FileMessage(message, self._directory.file(digest))
             else:
+                # The body may not fit into memory.
+                self._attempt.begin(uid)
                 message = replace(message, body=self._directory.read(digest))
+                self._attempt.end()
             self._mismatches.pop(digest, None)
             self._unfinished.pop(uid, None)
             return _delivery(download.headers, digest, message)

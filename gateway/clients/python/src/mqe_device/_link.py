@@ -80,6 +80,8 @@ class Link:
         check_text(device_id, _DEVICE_ID, "a device id of 1 to 48 letters, digits and ._%:-")
         self._device_path = "/v1/devices/" + quote(device_id, safe="")
         self.set_token(token)
+        # A proxy refuses a response with long headers.
+        self._preferences = "mq-separate-properties"
         self._proxy, self._proxy_headers = _parse_proxy(proxy) if proxy else (None, {})
         # A proxy that forwards each request itself may close any connection without notice.
         self._is_forwarded = self._proxy is not None and self._tls is None
@@ -97,6 +99,10 @@ class Link:
         if token and not re.fullmatch(r"[!-~]([ -~]*[!-~])?", token):
             raise InvalidInputError("the token must be printable ASCII, without a line end or outer spaces")
         self._credentials = {"Authorization": f"Bearer {token}"} if token else {}
+
+    def promise_failure_reports(self) -> None:
+        """Ask the gateway to count no other delivery as failed, because it cannot tell why one has ended."""
+        self._preferences += ", mq-reported-failures"
 
     def connect(self) -> HTTPConnection:
         """Return a connection to an active node, trying each address at most once."""
@@ -122,6 +128,8 @@ class Link:
         connection = self.connect()
         address = self._addresses[0]
         headers = {**self._credentials, **(headers or {})}
+        if path.startswith("/messages/") and method != "DELETE":
+            headers["Prefer"] = self._preferences
         try:
             response = self._exchange(connection, method, self._device_path + path, headers, body)
         except Unavailable:

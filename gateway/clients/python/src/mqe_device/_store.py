@@ -130,6 +130,17 @@ class Store:
             if not put.is_result:
                 self._execute("UPDATE mqe_state SET sequence = sequence + 1")
 
+    def set_aside(self, put: Put) -> None:
+        refusal = "set aside by the application; it may have been sent before"
+        # Only the first put has used a number.
+        if put.id == self.next_put_id():
+            self.finish(put, refusal)
+            return
+        with self.transaction():
+            self._execute(
+                "UPDATE mqe_outbox SET refusal = ? WHERE id = ? AND refusal IS NULL", refusal, put.id
+            )
+
     def remove_refused(self, put: Put) -> None:
         self._execute("DELETE FROM mqe_outbox WHERE id = ? AND refusal IS NOT NULL", put.id)
 
