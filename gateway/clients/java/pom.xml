@@ -42,10 +42,11 @@
       <scope>test</scope>
     </dependency>
     <dependency>
+      <!-- DriverHooks uses it if the application does. -->
       <groupId>org.xerial</groupId>
       <artifactId>sqlite-jdbc</artifactId>
       <version>3.55.0.0</version>
-      <scope>test</scope>
+      <scope>provided</scope>
     </dependency>
   </dependencies>
 

@@ -55,8 +55,6 @@ def survives_crashes(program: Program, gateway: Gateway, counts: Counts, seed: i
         check(set(till.proxy.faults) == set(Fault), f"the only faults were {till.proxy.faults}")
         faults = ", ".join(f"{count} {fault.value}" for fault, count in till.proxy.faults.items())
 
-        # A till makes only one attempt to report that it has stopped.
-        till.proxy.stop_faults()
         # No request waits, so the till has nothing new to send.
         till.restore()
         till.expect_error("restored")

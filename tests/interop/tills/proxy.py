@@ -81,9 +81,6 @@ class Proxy:
         self._random.seed(seed)
         self._next_fault = next(self._kinds)
 
-    def stop_faults(self) -> None:
-        self._next_fault = None
-
     def drop_responses(self, text: bytes, count: int) -> None:
         """Break the connection at each of the next `count` chunks to the till that contain `text`."""
         self._dropped_text = text

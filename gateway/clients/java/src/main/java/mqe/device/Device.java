@@ -24,14 +24,15 @@ public final class Device implements Closeable {
     private final RestoreGuard guard;
     private final DownloadDirectory downloads;
     private final ProcessLock processLock;
+    private final AttemptMarker marker;
     private Operation operation;
     private boolean isClosed;
 
     /** The state of one call of run or flush. */
     private final class Operation {
-        final Link sending = new Link(options);
-        final Link receiving = new Link(options);
-        final Link reporting = new Link(options);
+        final Link sending = new Link(options, marker.outlastsCrash());
+        final Link receiving = new Link(options, marker.outlastsCrash());
+        final Link reporting = new Link(options, marker.outlastsCrash());
         final Sender sender = new Sender(database, outbox, guard, sending);
 
         void stopTransfers() {
@@ -59,6 +60,7 @@ public final class Device implements Closeable {
         guard = new RestoreGuard(database);
         downloads = new DownloadDirectory(options.downloadDirectory, database);
         processLock = new ProcessLock(database.file());
+        marker = new AttemptMarker(database.file());
     }
 
     /**
@@ -196,6 +198,16 @@ public final class Device implements Closeable {
     }
 
     /**
+     * Moves a waiting entry to {@link #refused}, such as one that a proxy never passes. It may have been sent.
+     *
+     * @param entry an entry from {@link #pending}
+     * @throws StorageException if the database fails
+     */
+    public void setAside(OutboxEntry entry) throws StorageException {
+        outbox.markRefused(entry, "set aside by the application; it may have been sent before");
+    }
+
+    /**
      * Changes the token from the next request on, also while the device runs.
      *
      * @param token the token, or null or empty for none
@@ -262,8 +274,8 @@ public final class Device implements Closeable {
             return null;
         });
         Thread thread = new Thread(sending, "mqe-sender");
-        Inbox inbox = new Inbox(options, database, downloads, started.receiving);
-        Receiver receiver = new Receiver(database, outbox, guard, started.sender, started.receiving, inbox);
+        Inbox inbox = new Inbox(options, database, downloads, started.receiving, marker);
+        Receiver receiver = new Receiver(database, outbox, guard, started.sender, started.receiving, inbox, marker);
 
         thread.start();
         try {

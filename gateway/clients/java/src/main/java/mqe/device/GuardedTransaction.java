@@ -6,8 +6,7 @@ import java.util.UUID;
  * Runs the application's code in one transaction, and verifies that all of it committed, or none.
  *
  * <p>The transaction inserts a row with a random token into mqe_transactions. The row is missing after a rollback, also a silent one.
- * On JDBC it also violates a deferred foreign key while the application's code runs, so that a COMMIT fails. A savepoint shows that
- * the transaction is still the same one.
+ * On JDBC it also makes a COMMIT fail while the application's code runs. A savepoint shows that the transaction is still the same one.
  */
 final class GuardedTransaction {
     /** Other processes can commit between a commit and the check of its token. */
@@ -36,7 +35,7 @@ final class GuardedTransaction {
                 return null;
             } finally {
                 if (guard != null) {
-                    guard.restore();
+                    guard.close();
                 }
             }
         });
@@ -78,31 +77,31 @@ final class GuardedTransaction {
     }
 
     private <E extends Exception> void call(Work<E> work, Transaction transaction) throws E, StorageException {
-        if (jdbc != null) {
-            jdbc.setGuard(guard);
+        if (guard != null) {
+            guard.enter();
         }
         try {
             work.run(transaction);
         } finally {
             transaction.close();
-            if (jdbc != null) {
-                jdbc.setGuard(null);
+            if (guard != null) {
+                guard.leave();
             }
         }
     }
 
     private void mark() throws StorageException {
-        Long blocker = guard != null && guard.canBlockCommits ? Long.valueOf(0) : null;
         storage.execute("DELETE FROM mqe_transactions WHERE id <= (SELECT MAX(id) FROM mqe_transactions) - ?", TOKENS_KEPT);
-        storage.execute("INSERT INTO mqe_transactions (token, blocker) VALUES (?, ?)", token, blocker);
+        if (guard != null) {
+            guard.blockCommits(token);
+        } else {
+            storage.execute("INSERT INTO mqe_transactions (token) VALUES (?)", token);
+        }
         storage.execute("SAVEPOINT mqe_work");
     }
 
     private void unmark() throws StorageException {
         requireOpen();
-        if (guard != null) {
-            guard.requireNoManualMode();
-        }
         try {
             storage.execute("RELEASE mqe_work");
         } catch (StorageException | RuntimeException e) {
@@ -111,7 +110,9 @@ final class GuardedTransaction {
             }
             throw TransactionMisuse.control(e);
         }
-        storage.execute("UPDATE mqe_transactions SET blocker = NULL WHERE blocker IS NOT NULL");
+        if (guard != null) {
+            guard.allowCommit();
+        }
     }
 
     /** Returns whether the application tried to end the transaction, or did commit it. Call this after the rollback. */

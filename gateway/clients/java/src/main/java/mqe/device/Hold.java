@@ -34,7 +34,7 @@ final class Hold {
     }
 
     /**
-     * Keeps this delivery from counting as failed when its connection closes, which a request for the body on that connection does.
+     * Keeps an older gateway from counting this delivery as failed when its connection closes, by a request on that connection.
      * HttpURLConnection cannot reset or choose a connection, but reuses the one that became idle last.
      */
     void excuse() {

@@ -20,6 +20,7 @@ final class Inbox {
     private final Database database;
     private final DownloadDirectory directory;
     private final Link link;
+    private final AttemptMarker marker;
     /** The digests of the unfinished downloads, by uid. Each has overtaken the one before it. */
     private final Map<String, String> unfinished = new LinkedHashMap<>();
     /** The count for the latest digest that had any. */
@@ -42,11 +43,12 @@ final class Inbox {
         }
     }
 
-    Inbox(DeviceOptions options, Database database, DownloadDirectory directory, Link link) {
+    Inbox(DeviceOptions options, Database database, DownloadDirectory directory, Link link, AttemptMarker marker) {
         this.options = options;
         this.database = database;
         this.directory = directory;
         this.link = link;
+        this.marker = marker;
     }
 
     /** Polls, or downloads for one turn. Returns null if no message is complete yet. */
@@ -258,9 +260,14 @@ final class Inbox {
         if (options.bodyFiles) {
             return new Message(complete.response, null, file);
         }
+        // The body may not fit into memory.
+        marker.begin(complete.response.header("Mq-Uid"));
         try {
-            return new Message(complete.response, DownloadDirectory.read(file), null);
+            Message message = new Message(complete.response, DownloadDirectory.read(file), null);
+            marker.end();
+            return message;
         } catch (IOException e) {
+            marker.end();
             throw directory.failure(e);
         }
     }

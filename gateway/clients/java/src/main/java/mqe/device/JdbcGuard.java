@@ -5,77 +5,92 @@ import java.sql.SQLException;
 import java.util.logging.Level;
 import java.util.regex.Pattern;
 
-/** Keeps the application's code from committing on a JDBC connection during one transaction, and restores the connection afterwards. */
+/** Keeps the application's code from committing on a JDBC connection during one transaction. */
 final class JdbcGuard {
-    private static final Pattern REFERENCES = Pattern.compile("(?i)\\bREFERENCES\\b");
+    private static final int SQLITE_INTERRUPT = 9;
     private static final Pattern CONTROL_SQL =
             Pattern.compile("(?i)\\s*(BEGIN|COMMIT|END|ROLLBACK)(\\s+(DEFERRED|IMMEDIATE|EXCLUSIVE))?(\\s+TRANSACTION)?[\\s;]*");
     private static final Pattern CONTROL_METHOD = Pattern.compile(".*(?i:sqlite).*Connection\\.(setAutoCommit|commit|rollback)");
 
-    /** Whether foreign keys are enforced, so that a violated one makes every COMMIT fail. */
-    final boolean canBlockCommits;
     private final JdbcStorage storage;
-    private final Connection connection;
-    private final boolean wasAutoCommit;
-    private final boolean hasEnabledForeignKeys;
+    private final CommitBlocker blocker;
+    /** Null if the driver has none. */
+    private final DriverHooks hooks;
     /** The error with which SQLite rolled the transaction back, or null. */
     private StorageException abort;
-    /** Set by {@link #check}, whose exception the application may catch. */
+    /** Whether the application has attempted to end the transaction. It may have caught the error. */
     private boolean hasRefused;
 
-    /** Prepares the connection. SQLite ignores the pragma once the transaction has begun. */
-    JdbcGuard(JdbcStorage storage, Connection connection) throws StorageException {
+    /** Prepares the connection, before the transaction begins. */
+    JdbcGuard(JdbcStorage storage, Connection connection, DriverHooks hooks) throws StorageException {
         this.storage = storage;
-        this.connection = connection;
+        this.hooks = hooks;
+        // Reading a table loads any change of the schema, for which SQLite would compile the blocker again.
+        storage.query("SELECT 1 FROM mqe_state");
+        boolean isEnforced = Database.number(storage.query("PRAGMA foreign_keys").get(0)[0]) != 0;
         try {
-            wasAutoCommit = connection.getAutoCommit();
+            blocker = new CommitBlocker(connection, isEnforced);
         } catch (SQLException e) {
-            throw new StorageException("the database failed: " + e.getMessage(), e);
+            throw databaseFailure(e);
         }
-
-        boolean wasEnforced = Database.number(storage.query("PRAGMA foreign_keys").get(0)[0]) != 0;
-        hasEnabledForeignKeys = !wasEnforced && !declaresForeignKeys() && isIdle();
-        if (hasEnabledForeignKeys) {
-            storage.execute("PRAGMA foreign_keys = ON");
-        }
-        canBlockCommits = wasEnforced || hasEnabledForeignKeys;
     }
 
-    /** Refuses a statement that would begin or end a transaction. */
-    void check(String sql) {
+    /** Inserts the transaction's token, and makes commits fail. */
+    void blockCommits(String token) throws StorageException {
+        try {
+            blocker.block(token);
+        } catch (SQLException e) {
+            throw databaseFailure(e);
+        }
+    }
+
+    void allowCommit() throws StorageException {
+        try {
+            blocker.release();
+        } catch (SQLException e) {
+            throw databaseFailure(e);
+        }
+    }
+
+    /** Begins the application's code. */
+    void enter() {
+        storage.setGuard(this);
+        if (hooks != null) {
+            hooks.watch();
+        }
+    }
+
+    /** Ends the application's code. It does not throw, because that would hide the application's exception. */
+    void leave() {
+        storage.setGuard(null);
+        try {
+            hasRefused |= hooks != null && hooks.unwatch();
+        } catch (SQLException e) {
+            Link.LOG.log(Level.WARNING, "cannot restore the connection", e);
+        }
+    }
+
+    /** Refuses a statement that would begin or end a transaction, or that follows its rollback. */
+    void check(String sql) throws StorageException {
+        requireNoAbort();
         if (CONTROL_SQL.matcher(sql).matches()) {
             hasRefused = true;
             throw TransactionMisuse.control(null);
         }
     }
 
-    /** Notes a failed statement. If it has rolled everything back, a handler that continues must not commit its later statements. */
+    /** Notes a failed statement, if it has rolled everything back. */
     void failed(StorageException failure) {
-        if (reopenIfEnded() && abort == null) {
+        if (abort == null && !isInterrupt(failure.getCause()) && hasEnded()) {
             abort = failure;
         }
     }
 
     /** Throws if the transaction has ended. */
     void requireOpen() throws StorageException {
-        if (abort != null) {
-            throw new StorageException("SQLite rolled the transaction back after an error that was caught; let it propagate: "
-                    + abort.getMessage(), abort);
-        }
-        if (hasRefused || reopenIfEnded()) {
+        requireNoAbort();
+        if (hasRefused || hasEnded()) {
             throw TransactionMisuse.control(null);
-        }
-    }
-
-    /** Throws if the application has caught the error of setAutoCommit(false), and so skipped its work. Call this once, at the end. */
-    void requireNoManualMode() throws StorageException {
-        try {
-            // That call leaves the driver's flag cleared, but so does setSavepoint, which is allowed.
-            if (wasAutoCommit && !connection.getAutoCommit() && !storage.hasNewSavepoints()) {
-                throw TransactionMisuse.control(null);
-            }
-        } catch (SQLException e) {
-            throw new StorageException("the database failed: " + e.getMessage(), e);
         }
     }
 
@@ -86,7 +101,8 @@ final class JdbcGuard {
                 continue;
             }
             String text = String.valueOf(cause.getMessage());
-            if (text.contains("transaction within a transaction") || (hasEnabledForeignKeys && text.contains("FOREIGN KEY constraint"))) {
+            boolean isBlockedCommit = !blocker.isEnforced && text.contains("FOREIGN KEY constraint");
+            if (isBlockedCommit || isInterrupt(cause) || text.contains("transaction within a transaction")) {
                 return true;
             }
             for (StackTraceElement frame : cause.getStackTrace()) {
@@ -98,23 +114,33 @@ final class JdbcGuard {
         return false;
     }
 
-    /** Undoes the changes to the connection after the transaction. It does not throw, because the work may have committed. */
-    void restore() {
+    /** It does not throw, because the work may have committed. */
+    void close() {
         try {
-            // Both setSavepoint and a failed setAutoCommit(false) clear the driver's flag. Setting it commits, and so needs a transaction.
-            if (wasAutoCommit && !connection.getAutoCommit() && reopenIfEnded()) {
-                connection.setAutoCommit(true);
-            }
-            if (hasEnabledForeignKeys) {
-                storage.execute("PRAGMA foreign_keys = OFF");
-            }
-        } catch (SQLException | StorageException e) {
-            Link.LOG.log(Level.WARNING, "cannot restore the connection's settings", e);
+            blocker.close();
+        } catch (SQLException e) {
+            Link.LOG.log(Level.FINE, "cannot close a statement", e);
         }
     }
 
-    /** Begins a transaction if none is open, which is the only test for that in SQL. */
-    private boolean reopenIfEnded() {
+    private void requireNoAbort() throws StorageException {
+        if (abort != null) {
+            throw new StorageException("SQLite rolled the transaction back after an error that was caught; let it propagate: "
+                    + abort.getMessage(), abort);
+        }
+    }
+
+    /** Returns whether the hooks have stopped a statement. */
+    private boolean isInterrupt(Throwable cause) {
+        return hooks != null && hooks.hasEnded()
+                && cause instanceof SQLException && ((SQLException) cause).getErrorCode() == SQLITE_INTERRUPT;
+    }
+
+    /** Without hooks this begins a transaction if none is open, which is the only test for that in SQL. */
+    private boolean hasEnded() {
+        if (hooks != null) {
+            return hooks.hasEnded();
+        }
         try {
             storage.run("BEGIN");
             return true;
@@ -123,28 +149,7 @@ final class JdbcGuard {
         }
     }
 
-    /** Returns true only if no query is open on the connection. Changing the pragma would abort one that has tables left to open. */
-    private boolean isIdle() {
-        try {
-            // This always fails without an effect, and SQLite checks for running statements before it checks the name.
-            storage.run("VACUUM INTO NULL");
-            return false;
-        } catch (SQLException e) {
-            return String.valueOf(e.getMessage()).contains("non-text filename");
-        }
-    }
-
-    private boolean declaresForeignKeys() throws StorageException {
-        for (Object[] database : storage.query("PRAGMA database_list")) {
-            String name = (String) database[1];
-            String schema = name.equals("temp") ? "sqlite_temp_master" : '"' + name.replace("\"", "\"\"") + "\".sqlite_master";
-            String tables = "SELECT sql FROM " + schema + " WHERE type = 'table' AND name != 'mqe_transactions'";
-            for (Object[] table : storage.query(tables + " AND sql LIKE '%REFERENCES%'")) {
-                if (REFERENCES.matcher((String) table[0]).find()) {
-                    return true;
-                }
-            }
-        }
-        return false;
+    private static StorageException databaseFailure(SQLException cause) {
+        return new StorageException("the database failed: " + cause.getMessage(), cause);
     }
 }

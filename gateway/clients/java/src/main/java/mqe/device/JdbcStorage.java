@@ -6,6 +6,7 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.logging.Level;
 
 /**
  * Storage on a JDBC connection to SQLite. While the device runs, use the connection only in a {@link Handler} or in
@@ -15,7 +16,8 @@ public final class JdbcStorage implements Storage {
     private final Connection connection;
     /** Set while the application's code runs in a transaction of the device. */
     private final ThreadLocal<JdbcGuard> activeGuard = new ThreadLocal<>();
-    private int lastSavepointId;
+    private DriverHooks hooks;
+    private boolean hasTriedHooks;
 
     /**
      * Wraps a connection, and makes its commits durable.
@@ -46,10 +48,7 @@ public final class JdbcStorage implements Storage {
 
     @Override
     public void execute(String sql, Object... arguments) throws StorageException {
-        JdbcGuard guard = activeGuard.get();
-        if (guard != null) {
-            guard.check(sql);
-        }
+        check(sql);
         try {
             run(sql, arguments);
         } catch (SQLException e) {
@@ -59,6 +58,7 @@ public final class JdbcStorage implements Storage {
 
     @Override
     public List<Object[]> query(String sql, String... arguments) throws StorageException {
+        check(sql);
         try (PreparedStatement statement = connection.prepareStatement(sql)) {
             bind(statement, arguments);
             try (ResultSet results = statement.executeQuery()) {
@@ -78,7 +78,15 @@ public final class JdbcStorage implements Storage {
     }
 
     JdbcGuard newGuard() throws StorageException {
-        return new JdbcGuard(this, connection);
+        if (!hasTriedHooks) {
+            hasTriedHooks = true;
+            try {
+                hooks = DriverHooks.install(connection);
+            } catch (SQLException | LinkageError e) {
+                Link.LOG.log(Level.FINE, "the JDBC driver has no hooks for transactions", e);
+            }
+        }
+        return new JdbcGuard(this, connection, hooks);
     }
 
     void setGuard(JdbcGuard guard) {
@@ -89,18 +97,18 @@ public final class JdbcStorage implements Storage {
         }
     }
 
-    /** Returns whether the application has called setSavepoint since the last call. It sets one itself, to see the driver's count. */
-    boolean hasNewSavepoints() throws SQLException {
-        int expected = lastSavepointId + 1;
-        lastSavepointId = connection.setSavepoint().getSavepointId();
-        return lastSavepointId != expected;
-    }
-
     /** Runs a statement without the guard. */
     void run(String sql, Object... arguments) throws SQLException {
         try (PreparedStatement statement = connection.prepareStatement(sql)) {
             bind(statement, arguments);
             statement.execute();
+        }
+    }
+
+    private void check(String sql) throws StorageException {
+        JdbcGuard guard = activeGuard.get();
+        if (guard != null) {
+            guard.check(sql);
         }
     }
 

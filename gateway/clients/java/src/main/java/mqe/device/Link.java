@@ -24,8 +24,8 @@ final class Link {
     static final Map<String, String> NO_HEADERS = Collections.emptyMap();
     static final byte[] NO_BODY = new byte[0];
 
-    /** Long properties exceed the header buffers of proxies. */
-    private static final Map<String, String> SEPARATE_PROPERTIES = Collections.singletonMap("Prefer", "mq-separate-properties");
+    /** A device that has stopped makes no later request, so a broken link must not lose its report. */
+    private static final int REPORT_ROUNDS = 3;
     /** A longer body waits for "100 Continue", because an early refusal would otherwise look like a broken connection. */
     private static final int EXPECT_BYTES = 64 * 1024;
     private static final int WRITE_BYTES = 16 * 1024;
@@ -36,6 +36,8 @@ final class Link {
     /** A sharded gateway answers 421 briefly while its proxy learns of a move. */
     private static final int MOVED_ROUNDS = 5;
 
+    /** The headers of the requests about a delivery. */
+    final Map<String, String> preferences;
     private final DeviceOptions options;
     private final Random random = new Random();
     private final CountDownLatch closed = new CountDownLatch(1);
@@ -62,8 +64,10 @@ final class Link {
         private static final long serialVersionUID = 1L;
     }
 
-    Link(DeviceOptions options) {
+    Link(DeviceOptions options, boolean reportsFailures) {
         this.options = options;
+        // Long properties exceed the header buffers of proxies.
+        preferences = Collections.singletonMap("Prefer", "mq-separate-properties" + (reportsFailures ? ", mq-reported-failures" : ""));
     }
 
     /** Repeats a step at one address after another until it throws no IOException. Returns null if the link is closed first. */
@@ -88,19 +92,20 @@ final class Link {
         return null;
     }
 
-    /** Posts a report that the device can do without, and ignores any failure. Returns whether the gateway has accepted it. */
+    /** Posts a report that the device can do without, and ignores any failure. Returns whether repeating it is useless. */
     boolean report(String path, Map<String, String> headers, byte[] body) {
         try {
-            return !isClosed() && request("POST", path, headers, body).status == 204;
+            int status = isClosed() ? 0 : request("POST", path, headers, body).status;
+            return status < 500 && status != 421;
         } catch (IOException | DeviceException e) {
             LOG.log(Level.FINE, "cannot report " + path, e);
             return false;
         }
     }
 
-    /** Like {@link #report}, at one address after another until one accepts. */
+    /** Like {@link #report}, at one address after another until one answers. */
     void reportAnywhere(String path, Map<String, String> headers, byte[] body) {
-        for (int left = options.addresses.size(); left > 0 && !report(path, headers, body); left--) {
+        for (int left = REPORT_ROUNDS * options.addresses.size(); left > 0 && !report(path, headers, body); left--) {
             nextAddress();
         }
     }
@@ -109,7 +114,7 @@ final class Link {
     boolean isGone(String path) {
         for (int left = options.addresses.size(); left > 0 && !isClosed(); left--) {
             try {
-                int status = request("HEAD", path, SEPARATE_PROPERTIES, null).status;
+                int status = request("HEAD", path, preferences, null).status;
                 if (status == 200 || status == 404 || status == 410) {
                     return status != 200;
                 }
@@ -136,7 +141,7 @@ final class Link {
     Response get(String path, Map<String, String> headers, int waitSeconds) throws IOException, DeviceException {
         probe();
         Map<String, String> all = new HashMap<>(headers);
-        all.putAll(SEPARATE_PROPERTIES);
+        all.putAll(preferences);
         return requireGateways(exchange("GET", devicePath(path), all, null, waitSeconds));
     }
 

@@ -74,7 +74,7 @@ final class Outbox {
 
     void markRefused(OutboxEntry entry, String refusal) throws StorageException {
         database.write(() -> {
-            storage.execute("UPDATE mqe_outbox SET refusal = ? WHERE id = ?", refusal, entry.id());
+            storage.execute("UPDATE mqe_outbox SET refusal = ? WHERE id = ? AND refusal IS NULL", refusal, entry.id());
             return null;
         });
     }

@@ -14,16 +14,18 @@ final class Receiver {
     private final Sender sender;
     private final Link link;
     private final Inbox inbox;
+    private final AttemptMarker marker;
 
     private enum State { NEW, HANDLED, WITHDRAWN }
 
-    Receiver(Database database, Outbox outbox, RestoreGuard guard, Sender sender, Link link, Inbox inbox) {
+    Receiver(Database database, Outbox outbox, RestoreGuard guard, Sender sender, Link link, Inbox inbox, AttemptMarker marker) {
         this.database = database;
         this.outbox = outbox;
         this.guard = guard;
         this.sender = sender;
         this.link = link;
         this.inbox = inbox;
+        this.marker = marker;
     }
 
     /** Repeats the only confirmation that can be missing. Urgent messages could displace its uid before the message is repeated. */
@@ -48,6 +50,7 @@ final class Receiver {
 
     private Inbox.Delivery poll() throws IOException, DeviceException {
         guard.coverHandled(link);
+        reportFailedAttempt();
         return inbox.next();
     }
 
@@ -110,11 +113,17 @@ final class Receiver {
 
             GuardedTransaction guarded = new GuardedTransaction(database);
             Transaction transaction = new Transaction(outbox, guarded, true);
+            marker.begin(message.uid());
             try {
                 guarded.<E>run(passed -> Receiver.<E>call(handler, message, passed), transaction, message.uid());
+                marker.end();
             } catch (Throwable failure) {
+                // Any other message would have failed too, so this does not count.
+                if (failure instanceof TransactionMisuse || StorageFailures.concernsDatabase(failure)) {
+                    marker.end();
+                    hold.excuse();
+                }
                 if (!StorageFailures.isTemporary(failure)) {
-                    reportFailure(message, failure, hold);
                     throw failure;
                 }
                 // The failure may have come after the commit.
@@ -169,12 +178,18 @@ final class Receiver {
         }
     }
 
-    /** Makes a failure count towards the delivery limit, unless any other message would have failed too. */
-    private void reportFailure(Message message, Throwable failure, Hold hold) {
-        if (failure instanceof TransactionMisuse || StorageFailures.concernsDatabase(failure)) {
-            hold.excuse();
-        } else {
-            link.report("/messages/" + Syntax.encode(message.uid()) + "/failed", Link.NO_HEADERS, Link.NO_BODY);
+    /** Makes an exception or crash count towards the delivery limit, before the message is sent again. */
+    private void reportFailedAttempt() throws IOException, DeviceException {
+        String uid = marker.unfinished();
+        if (uid.isEmpty()) {
+            return;
+        }
+        boolean isHandled = database.isHandled(uid);
+        link.probe();
+        // A repeated report would count twice.
+        marker.end();
+        if (!isHandled) {
+            link.report("/messages/" + Syntax.encode(uid) + "/failed", link.preferences, Link.NO_BODY);
         }
     }
 

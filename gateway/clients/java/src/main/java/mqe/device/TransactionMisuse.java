@@ -11,7 +11,7 @@ final class TransactionMisuse extends IllegalStateException {
     static TransactionMisuse control(Throwable cause) {
         return new TransactionMisuse("a handler or Work began or ended a transaction, but the device owns it; remove setAutoCommit, commit,"
                 + " rollback and unpaired beginTransaction or endTransaction calls. Return to commit, throw to roll back,"
-                + " and use a SAVEPOINT to undo a part", cause);
+                + " and use a SAVEPOINT to undo a part. Do not catch an error that rolls back, such as a full disk", cause);
     }
 
     static TransactionMisuse rolledBack() {

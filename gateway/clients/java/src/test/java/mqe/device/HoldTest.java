@@ -97,7 +97,7 @@ class HoldTest extends Fixture {
     @Test
     void misuseIsExcused() {
         gateway.script("/next", message("u1", "a"));
-        assertThrows(IllegalStateException.class, () -> device.run((message, transaction) -> connection.setAutoCommit(false)));
+        assertThrows(IllegalStateException.class, () -> device.run((message, transaction) -> connection.commit()));
         assertExcused();
     }
 

@@ -55,7 +55,7 @@ class LinkTest extends Fixture {
 
     @Test
     void backoffDoublesUpToItsLimit() {
-        Link link = new Link(options(gateway.url()).backoffMillis(100, 1_000));
+        Link link = new Link(options(gateway.url()).backoffMillis(100, 1_000), true);
         long[][] cases = {{1, 100}, {2, 200}, {4, 800}, {5, 1_000}, {1_000_000, 1_000}};
         for (long[] roundsAndCeiling : cases) {
             long delay = link.delayMillis(roundsAndCeiling[0]);

@@ -63,6 +63,18 @@ class ProxyTest extends Fixture {
     }
 
     @Test
+    void putThatAProxyNeverPassesCanBeSetAside() throws Exception {
+        send("long", "short");
+        gateway.script("/queues/", page(413));
+        reopen(options(gateway.url()).backoffMillis(60_000, 60_000));
+        runUntil(this::record, () -> hasTrouble("413"));
+        device.setAside(device.pending(1).get(0));
+        device.flush();
+        assertItems(gateway.puts(), "2/1 long", "2/2 short");
+        assertItems(bodies(device.refused(9)), "long");
+    }
+
+    @Test
     void portalDoesNotHideARestore() throws Exception {
         device.flush();
         gateway.counter.incrementAndGet();

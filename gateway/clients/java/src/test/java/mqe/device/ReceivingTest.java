@@ -44,7 +44,7 @@ class ReceivingTest extends Fixture {
             storage.execute("INSERT INTO ledger VALUES (?)", message.text() + message.properties().get("shop"));
         }, seen("DELETE", 2));
         assertItems(ledger(), "a3", "b4");
-        assertEquals("mq-separate-properties", gateway.requests("/next").get(0).headers.get("Prefer"));
+        assertEquals("mq-separate-properties, mq-reported-failures", gateway.requests("/next").get(0).headers.get("Prefer"));
     }
 
     @Test
@@ -82,10 +82,14 @@ class ReceivingTest extends Fixture {
         assertItems(ledger());
         assertItems(device.pending(9));
         assertItems(gateway.requests("DELETE"));
-        assertEquals(1, gateway.requests("POST /v1/devices/DEV%3A1/messages/u1/failed").size());
-        gateway.script("/next", message("u1", "a"));
-        runUntil(this::record, seen("DELETE", 1));
-        assertItems(ledger(), "a");
+
+        // Only the database's files tell a new device of the failure, as after a crash.
+        reopen(options(gateway.url()));
+        gateway.script("/next", message("u1", "a"), message("u2", "b"));
+        runUntil(this::record, seen("DELETE", 2));
+        assertItems(ledger(), "a", "b");
+        assertEquals(1, gateway.requests("/failed").size());
+        assertTrue(gateway.requests("/u1/failed").get(0).headers.get("Prefer").contains("mq-reported-failures"));
     }
 
     @Test

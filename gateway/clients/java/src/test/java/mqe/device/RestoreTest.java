@@ -89,7 +89,7 @@ class RestoreTest extends Fixture {
         gateway.script("POST /v1/devices/DEV%3A1/stopped", response(503, ""));
         assertThrows(RestoredDatabaseException.class, device::flush);
         assertThrows(RestoredDatabaseException.class, () -> device.run(this::record));
-        assertEquals(2, gateway.requests("/stopped").size());
+        assertEquals(3, gateway.requests("/stopped").size());
         assertEquals("the gateway issued incarnation 3 instead of at most 2", gateway.requests("/stopped").get(1).body);
 
         device.acceptRestore(true);

@@ -1,11 +1,14 @@
 package mqe.device;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
+import java.sql.DriverManager;
+import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Savepoint;
@@ -22,7 +25,7 @@ class TransactionTest extends Fixture {
 
     enum Misuse {
         AUTO_COMMIT, AUTO_COMMIT_WITH_ROLLBACK, CAUGHT_AUTO_COMMIT, COMMIT, ROLLBACK, SQL_BEGIN, SQL_COMMIT, SQL_ROLLBACK, STORAGE_COMMIT,
-        CAUGHT_STORAGE_BEGIN
+        CAUGHT_STORAGE_BEGIN, WRITE_AFTER_CAUGHT_ROLLBACK, RETRY_AFTER_ROLLBACK
     }
 
     @ParameterizedTest
@@ -55,22 +58,45 @@ class TransactionTest extends Fixture {
         assertItems(storage.query("PRAGMA foreign_key_check"));
     }
 
-    @Test
-    void commitIsOnlyDetectedWhereForeignKeysAreDeclaredButNotEnforced() throws Exception {
+    @ParameterizedTest
+    @EnumSource
+    void misuseCommitsNothingWithUnenforcedForeignKeysAndAnOpenQuery(Misuse misuse) throws Exception {
         storage.execute("CREATE TABLE lines (id INTEGER PRIMARY KEY, parent REFERENCES lines)");
-        expectMisuse((message, transaction) -> {
-            storage.execute("INSERT INTO lines VALUES (1, 99)");
-            sql("COMMIT");
-            transaction.send("Q", OutgoingMessage.text("late"));
-        });
-        expectMisuse((message, transaction) -> {
-            sql("COMMIT");
-            sql("BEGIN");
-            record(message, transaction);
-        });
-        expectMisuse((message, transaction) -> perform(Misuse.AUTO_COMMIT));
-        assertEquals(1, storage.query("SELECT 1 FROM lines").size());
+        device.transaction(transaction -> storage.execute("INSERT INTO lines VALUES (1, 98), (2, 99)"));
+        try (Statement statement = connection.createStatement(); ResultSet rows = statement.executeQuery("SELECT id FROM lines")) {
+            assertTrue(rows.next());
+            expectMisuse((message, transaction) -> {
+                record(message, transaction);
+                perform(misuse);
+            });
+        }
         expectRecovery();
+    }
+
+    @Test
+    void workMayChangeTheSchemaAndAnotherConnectionMayHaveDoneSo() throws Exception {
+        device.transaction(transaction -> sql("CREATE TABLE own (id)"));
+        try (Connection other = DriverManager.getConnection(connection.getMetaData().getURL());
+                Statement statement = other.createStatement()) {
+            statement.execute("CREATE TABLE others (id)");
+        }
+        expectMisuse((message, transaction) -> {
+            record(message, transaction);
+            sql("CREATE TABLE third (id)");
+            sql("COMMIT");
+        });
+        expectRecovery();
+    }
+
+    @Test
+    void workThatJoinsAnOpenTransactionCommits() throws Exception {
+        device.transaction(transaction -> {
+            assertFalse(connection.getAutoCommit());
+            connection.setAutoCommit(false);
+            sql("INSERT INTO ledger VALUES ('a')");
+        });
+        assertItems(ledger(), "a");
+        assertTrue(connection.getAutoCommit());
     }
 
     @Test
@@ -160,7 +186,21 @@ class TransactionTest extends Fixture {
                 }
                 break;
             case CAUGHT_AUTO_COMMIT:
-                assertThrows(SQLException.class, () -> connection.setAutoCommit(false));
+                connection.setAutoCommit(false);
+                assertThrows(SQLException.class, connection::commit);
+                assertThrows(SQLException.class, () -> connection.setAutoCommit(true));
+                break;
+            case WRITE_AFTER_CAUGHT_ROLLBACK:
+                try (PreparedStatement insert = connection.prepareStatement("INSERT INTO ledger VALUES ('alone')")) {
+                    assertThrows(SQLException.class, () -> sql("INSERT OR ROLLBACK INTO mqe_handled (uid) VALUES (NULL)"));
+                    insert.executeUpdate();
+                }
+                break;
+            case RETRY_AFTER_ROLLBACK:
+                sql("ROLLBACK");
+                sql("BEGIN");
+                sql("INSERT INTO ledger VALUES ('again')");
+                sql("COMMIT");
                 break;
             case CAUGHT_STORAGE_BEGIN:
                 assertThrows(IllegalStateException.class, storage::begin);
