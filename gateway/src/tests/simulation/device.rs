@@ -7,7 +7,7 @@ mod mqtt;
 mod native;
 mod results;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
@@ -35,6 +35,8 @@ const RECONNECT_MS_MAX: u64 = 2_000;
 /// While faults are injected, a device stays online and offline for up to these times.
 const ONLINE_MS_MAX: u64 = 20_000;
 const OFFLINE_MS_MAX: u64 = 12_000;
+/// This is enough for a message to become a suspect, and then to reach the delivery limit.
+const BREAKS_BEHIND_PROXY: u8 = 9;
 
 /// A device, with the state that survives its crashes.
 #[derive(Debug)]
@@ -48,6 +50,10 @@ pub(super) struct Device {
     http: RefCell<http::State>,
     /// The bytes of each unfinished download, by its digest.
     partial_payloads: RefCell<BTreeMap<[u8; 32], Vec<u8>>>,
+    /// How often the link has broken after a proxy had read a message, by the message's number.
+    breaks_behind_proxy: RefCell<BTreeMap<usize, u8>>,
+    /// Whether the firmware has crashed on a message since it last connected.
+    has_crashed: Cell<bool>,
 }
 
 /// A message as a device receives it. A field is `None` if the protocol does not carry it.
@@ -61,8 +67,17 @@ struct IncomingMessage<'a> {
 
 impl Device {
     pub(super) fn new(run: &Arc<Run>, index: usize) -> Rc<Self> {
-        let (native, native_puts, mqtt, http, partial_payloads) = Default::default();
-        Rc::new(Self { run: Arc::clone(run), index, native, native_puts, mqtt, http, partial_payloads })
+        Rc::new(Self {
+            run: Arc::clone(run),
+            index,
+            native: RefCell::default(),
+            native_puts: RefCell::default(),
+            mqtt: RefCell::default(),
+            http: RefCell::default(),
+            partial_payloads: RefCell::default(),
+            breaks_behind_proxy: RefCell::default(),
+            has_crashed: Cell::default(),
+        })
     }
 
     /// Runs until the host crashes.
@@ -138,6 +153,9 @@ impl Device {
     fn handle_arrival(&self, arrival: &IncomingMessage<'_>) -> io::Result<(usize, Reaction)> {
         let (run, device) = (&self.run, self.index);
         let (number, _) = find_tag(arrival.data).expect("every message has a tag");
+        if self.breaks_behind_proxy(number) {
+            return Err(io::Error::other("the link broke behind the proxy"));
+        }
         let message = &run.scenario.messages[number];
         let earlier = run
             .history()
@@ -160,7 +178,10 @@ impl Device {
         run.require(message, arrival.group.is_none_or(|found| found == group), "wrong group");
 
         let reaction = match message.reaction {
-            Reaction::Crash => return Err(io::Error::other("the firmware crashed")),
+            Reaction::Crash => {
+                self.has_crashed.set(true);
+                return Err(io::Error::other("the firmware crashed"));
+            }
             Reaction::Ignore if self.config().mqtt().is_some_and(|client| client.qos > 0) => Reaction::Ignore,
             Reaction::Ignore => Reaction::Store,
             Reaction::Release(times) if earlier >= times as usize => Reaction::Store,
@@ -168,6 +189,21 @@ impl Device {
             _ => Reaction::Store,
         };
         Ok((number, reaction))
+    }
+
+    fn is_behind_proxy(&self) -> bool {
+        self.run.scenario.is_behind_proxy(self.index)
+    }
+
+    /// Returns whether a message that the proxy has read does not reach the device. To the gateway, that looks like a crash.
+    fn breaks_behind_proxy(&self, message: usize) -> bool {
+        if !self.is_behind_proxy() || !message.is_multiple_of(5) || self.run.faults_have_stopped() {
+            return false;
+        }
+        let mut breaks = self.breaks_behind_proxy.borrow_mut();
+        let count = breaks.entry(message).or_default();
+        *count = count.saturating_add(1);
+        *count <= BREAKS_BEHIND_PROXY
     }
 
     fn record_stored(&self, message: usize) {

@@ -181,6 +181,9 @@ impl Scenario {
         if scenario.messages.len() % 5 < 2 {
             scenario.add_downloads();
         }
+        if scenario.has(BrokenLinks) && scenario.messages.len().is_multiple_of(11) {
+            scenario.features.insert(Proxy);
+        }
         if scenario.versions().next().is_some() {
             scenario.features.extend(scenario.messages.len().is_multiple_of(3).then_some(Rollbacks));
             if scenario.messages.len() % 7 < 3 {
@@ -263,6 +266,11 @@ impl Scenario {
     /// Returns whether a native or HTTP device downloads in ranges. Some have older firmware.
     pub(super) fn downloads(&self, device: usize) -> bool {
         self.has(Downloads) && device != MEMBERS
+    }
+
+    /// Returns whether a device's messages pass a proxy, and it tells the gateway of its crashes as the libraries do.
+    pub(super) fn is_behind_proxy(&self, device: usize) -> bool {
+        self.has(Proxy) && self.devices[device].mqtt().is_none() && !self.devices[device].has_two_receivers()
     }
 
     pub(super) fn is_download(&self, message: usize) -> bool {

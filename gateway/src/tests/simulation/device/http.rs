@@ -27,6 +27,8 @@ pub(super) struct State {
     /// The uids of the long messages that an MQTT device has stored.
     stored_downloads: BTreeSet<String>,
     incarnation: Option<String>,
+    /// The uid of the last message that was passed to the firmware.
+    attempted_uid: String,
 }
 
 impl State {
@@ -70,6 +72,10 @@ fn summary(length: u32, sha256: &str) -> PayloadSummary {
 
 pub(super) async fn receive(device: &Device) -> io::Result<()> {
     let link = &mut Link::connect(device, HTTP_PORT).await?;
+    if device.has_crashed.take() && device.is_behind_proxy() {
+        let path = format!("messages/{}/failed", device.http.borrow().attempted_uid);
+        request(device, link, "POST", &path, "", b"").await?.expect(&[204])?;
+    }
     let uses_ranges = device.run.scenario.downloads(device.index);
     let range =
         if uses_ranges { format!("Range: bytes=0-{}\r\n", DOWNLOAD_BYTES - 1) } else { String::new() };
@@ -135,6 +141,7 @@ async fn settle(device: &Device, link: &mut Link, uid: &str, message: Option<Res
             .headers
             .get("mq-properties")
             .and_then(|all| all.split('&').find_map(|pair| pair.strip_prefix(PROPERTY)));
+        uid.clone_into(&mut device.http.borrow_mut().attempted_uid);
         let (number, reaction) = device.handle_arrival(&IncomingMessage {
             data: &response.body,
             property: Some(property.map(|value| value.trim_start_matches('=').to_owned())),
@@ -223,8 +230,9 @@ async fn request(
     let (name, length) = (device.name(), body.len());
     let has_password = device.config().mqtt().is_some() && device.run.scenario.has(Feature::Downloads);
     let login = if has_password { format!("Authorization: Bearer {PASSWORD}\r\n") } else { String::new() };
+    let via = if device.is_behind_proxy() { "Via: 1.1 proxy\r\n" } else { "" };
     let head = format!(
-        "{method} /v1/devices/{name}/{path} HTTP/1.1\r\nHost: gateway\r\nContent-Length: {length}\r\n{login}{headers}\r\n"
+        "{method} /v1/devices/{name}/{path} HTTP/1.1\r\nHost: gateway\r\nContent-Length: {length}\r\n{login}{via}{headers}\r\n"
     );
     link.write(&[head.as_bytes(), body].concat()).await?;
     let head = loop {
