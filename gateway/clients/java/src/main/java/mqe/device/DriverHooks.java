@@ -2,16 +2,24 @@ package mqe.device;
 
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.logging.Level;
 import org.sqlite.ProgressHandler;
 import org.sqlite.SQLiteCommitListener;
 import org.sqlite.SQLiteConnection;
 
-/** Uses the hooks of the driver org.xerial:sqlite-jdbc to make every statement fail once the device's transaction has ended. */
+/**
+ * Uses the hooks of the driver org.xerial:sqlite-jdbc to see what the application does on the connection, even if it catches the errors.
+ * Every statement is interrupted once the application has called setAutoCommit, or the transaction has ended.
+ */
 final class DriverHooks extends ProgressHandler implements SQLiteCommitListener {
+    /** The number of SQLite's instructions in BEGIN, so that each such statement calls {@link #progress} once. */
+    private static final int STEPS_PER_CALL = 3;
+
     private final SQLiteConnection connection;
-    private volatile boolean isWatching;
-    private volatile boolean hasEnded;
+    private boolean isWatching;
+    private boolean wasAutoCommit;
+    private boolean hasEnded;
+    private boolean hasRefused;
+    private long progressCalls;
 
     private DriverHooks(SQLiteConnection connection) {
         this.connection = connection;
@@ -29,22 +37,37 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         return hooks;
     }
 
-    /** Tells the driver that a transaction is open. A failing setAutoCommit(false) would make a handler skip its work. */
-    void watch() {
-        hasEnded = false;
+    void watch() throws SQLException {
+        // This clears the connection's last error.
+        connection.prepareStatement("SELECT 1").close();
+        ProgressHandler.setHandler(connection, STEPS_PER_CALL, this);
         isWatching = true;
-        connection.getConnectionConfig().setAutoCommit(false);
+        wasAutoCommit = true;
+        hasEnded = false;
+        hasRefused = false;
+        progressCalls = 0;
     }
 
-    /** Allows statements again. Returns whether the application has called setAutoCommit(true). */
-    boolean unwatch() throws SQLException {
-        boolean hasLeftManualMode = connection.getConnectionConfig().isAutoCommit();
+    /** Allows statements again, and restores the driver's flag, which setSavepoint clears too. */
+    void unwatch() throws SQLException {
+        checkFirstStatement();
         isWatching = false;
         connection.getConnectionConfig().setAutoCommit(true);
-        if (hasEnded) {
-            ProgressHandler.clearHandler(connection);
+        ProgressHandler.clearHandler(connection);
+    }
+
+    /**
+     * Notes if the application's only statement so far was BEGIN. After a statement that succeeds the driver runs a BEGIN of its
+     * own, which leaves the same error.
+     */
+    void checkFirstStatement() {
+        if (isWatching && progressCalls == 1) {
+            try {
+                connection.getDatabase().throwex(0);
+            } catch (SQLException lastError) {
+                hasRefused |= JdbcGuard.isNestedBegin(lastError);
+            }
         }
-        return hasLeftManualMode;
     }
 
     /** Returns whether the transaction that was last watched has ended meanwhile. */
@@ -52,26 +75,38 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         return hasEnded;
     }
 
+    /** Returns whether the application has attempted to begin or end a transaction meanwhile. */
+    boolean hasRefused() {
+        return hasRefused;
+    }
+
     @Override
     public void onCommit() {
-        onRollback();
+        hasEnded |= isWatching;
     }
 
     @Override
     public void onRollback() {
-        if (isWatching && !hasEnded) {
-            hasEnded = true;
-            try {
-                ProgressHandler.setHandler(connection, 1, this);
-            } catch (SQLException e) {
-                Link.LOG.log(Level.WARNING, "cannot stop the statements after a rollback", e);
-            }
-        }
+        hasEnded |= isWatching;
     }
 
-    /** Interrupts a statement, which SQLite asks about before it changes anything. */
+    /** Returns 1 to interrupt the statement. setAutoCommit changes the driver's flag, and then runs one. */
     @Override
     protected int progress() {
-        return 1;
+        progressCalls++;
+        if (connection.getConnectionConfig().isAutoCommit() != wasAutoCommit) {
+            wasAutoCommit = !wasAutoCommit;
+            hasRefused |= !isInSetSavepoint();
+        }
+        return hasEnded || hasRefused ? 1 : 0;
+    }
+
+    private static boolean isInSetSavepoint() {
+        for (StackTraceElement frame : new Throwable().getStackTrace()) {
+            if (frame.getClassName().startsWith("org.sqlite.") && frame.getMethodName().equals("setSavepoint")) {
+                return true;
+            }
+        }
+        return false;
     }
 }

@@ -16,9 +16,14 @@ final class GuardedTransaction {
     private final Storage storage;
     private final JdbcStorage jdbc;
     private final String token = UUID.randomUUID().toString();
+    private final boolean canRepeat;
     private JdbcGuard guard;
+    private boolean needsRepeat;
+    private boolean hasCalledWork;
 
-    GuardedTransaction(Database database) {
+    /** Where the application enforces foreign keys, SQL's COMMIT is blocked only if the caller follows {@link #needsRepeat}. */
+    GuardedTransaction(Database database, boolean canRepeat) {
+        this.canRepeat = canRepeat;
         this.database = database;
         storage = database.storage;
         jdbc = storage instanceof JdbcStorage ? (JdbcStorage) storage : null;
@@ -39,6 +44,15 @@ final class GuardedTransaction {
                 }
             }
         });
+    }
+
+    boolean hasCalledWork() {
+        return hasCalledWork;
+    }
+
+    /** Returns whether the failure may be the guard's own, so that the work must run again with {@code canRepeat} false. */
+    boolean needsRepeat() {
+        return needsRepeat;
     }
 
     /** Throws if the transaction has ended, because a further statement would commit on its own. */
@@ -62,7 +76,7 @@ final class GuardedTransaction {
                 if (uid != null) {
                     database.markHandled(uid);
                 }
-                storage.commit();
+                commit();
                 return true;
             }
         } catch (Throwable failure) {
@@ -81,6 +95,7 @@ final class GuardedTransaction {
             guard.enter();
         }
         try {
+            hasCalledWork = true;
             work.run(transaction);
         } finally {
             transaction.close();
@@ -90,9 +105,18 @@ final class GuardedTransaction {
         }
     }
 
+    private void commit() throws StorageException {
+        try {
+            storage.commit();
+        } catch (StorageException e) {
+            needsRepeat = guard != null && guard.mayHaveCaused(e);
+            throw e;
+        }
+    }
+
     private void mark() throws StorageException {
         storage.execute("DELETE FROM mqe_transactions WHERE id <= (SELECT MAX(id) FROM mqe_transactions) - ?", TOKENS_KEPT);
-        if (guard != null) {
+        if (guard != null && (canRepeat || !guard.isEnforced())) {
             guard.blockCommits(token);
         } else {
             storage.execute("INSERT INTO mqe_transactions (token) VALUES (?)", token);
@@ -105,6 +129,10 @@ final class GuardedTransaction {
         try {
             storage.execute("RELEASE mqe_work");
         } catch (StorageException | RuntimeException e) {
+            // SQLite reports this as a busy database.
+            if (String.valueOf(e.getMessage()).contains("statements in progress")) {
+                throw TransactionMisuse.openStatement(e);
+            }
             if (StorageFailures.concernsDatabase(e)) {
                 throw e;
             }

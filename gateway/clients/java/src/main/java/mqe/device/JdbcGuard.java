@@ -7,7 +7,6 @@ import java.util.regex.Pattern;
 
 /** Keeps the application's code from committing on a JDBC connection during one transaction. */
 final class JdbcGuard {
-    private static final int SQLITE_INTERRUPT = 9;
     private static final Pattern CONTROL_SQL =
             Pattern.compile("(?i)\\s*(BEGIN|COMMIT|END|ROLLBACK)(\\s+(DEFERRED|IMMEDIATE|EXCLUSIVE))?(\\s+TRANSACTION)?[\\s;]*");
     private static final Pattern CONTROL_METHOD = Pattern.compile(".*(?i:sqlite).*Connection\\.(setAutoCommit|commit|rollback)");
@@ -20,6 +19,9 @@ final class JdbcGuard {
     private StorageException abort;
     /** Whether the application has attempted to end the transaction. It may have caught the error. */
     private boolean hasRefused;
+    private boolean isBlocking;
+    /** Whether the state of the hooks is that of this transaction. */
+    private boolean isEntered;
 
     /** Prepares the connection, before the transaction begins. */
     JdbcGuard(JdbcStorage storage, Connection connection, DriverHooks hooks) throws StorageException {
@@ -35,10 +37,28 @@ final class JdbcGuard {
         }
     }
 
+    static boolean isNestedBegin(Throwable cause) {
+        return String.valueOf(cause.getMessage()).contains("transaction within a transaction");
+    }
+
+    /** Returns whether blocking commits can change the outcome of the application's own foreign keys. */
+    boolean isEnforced() {
+        return blocker.isEnforced;
+    }
+
+    /**
+     * Returns whether the blocker may have made the final COMMIT fail. While it is in place, SQLite subtracts any old violations that
+     * the application repairs from its count, which then does not return to zero.
+     */
+    boolean mayHaveCaused(Throwable commitFailure) {
+        return isBlocking && blocker.isEnforced && isViolation(commitFailure);
+    }
+
     /** Inserts the transaction's token, and makes commits fail. */
     void blockCommits(String token) throws StorageException {
         try {
             blocker.block(token);
+            isBlocking = true;
         } catch (SQLException e) {
             throw databaseFailure(e);
         }
@@ -53,18 +73,25 @@ final class JdbcGuard {
     }
 
     /** Begins the application's code. */
-    void enter() {
-        storage.setGuard(this);
-        if (hooks != null) {
-            hooks.watch();
+    void enter() throws StorageException {
+        try {
+            if (hooks != null) {
+                hooks.watch();
+            }
+        } catch (SQLException e) {
+            throw databaseFailure(e);
         }
+        isEntered = true;
+        storage.setGuard(this);
     }
 
     /** Ends the application's code. It does not throw, because that would hide the application's exception. */
     void leave() {
         storage.setGuard(null);
         try {
-            hasRefused |= hooks != null && hooks.unwatch();
+            if (hooks != null) {
+                hooks.unwatch();
+            }
         } catch (SQLException e) {
             Link.LOG.log(Level.WARNING, "cannot restore the connection", e);
         }
@@ -73,8 +100,8 @@ final class JdbcGuard {
     /** Refuses a statement that would begin or end a transaction, or that follows its rollback. */
     void check(String sql) throws StorageException {
         requireNoAbort();
-        if (CONTROL_SQL.matcher(sql).matches()) {
-            hasRefused = true;
+        hasRefused |= CONTROL_SQL.matcher(sql).matches();
+        if (hasRefused()) {
             throw TransactionMisuse.control(null);
         }
     }
@@ -89,20 +116,22 @@ final class JdbcGuard {
     /** Throws if the transaction has ended. */
     void requireOpen() throws StorageException {
         requireNoAbort();
-        if (hasRefused || hasEnded()) {
+        if (hasRefused() || hasEnded()) {
             throw TransactionMisuse.control(null);
         }
     }
 
     /** Returns whether a failure comes from an attempt to begin or end a transaction. SQLite has no error code for that. */
     boolean isControlAttempt(Throwable failure) {
+        if (hasRefused()) {
+            return true;
+        }
         for (Throwable cause : StorageFailures.chain(failure)) {
             if (!(cause instanceof SQLException)) {
                 continue;
             }
-            String text = String.valueOf(cause.getMessage());
-            boolean isBlockedCommit = !blocker.isEnforced && text.contains("FOREIGN KEY constraint");
-            if (isBlockedCommit || isInterrupt(cause) || text.contains("transaction within a transaction")) {
+            boolean isBlockedCommit = !blocker.isEnforced && isViolation(cause);
+            if (isBlockedCommit || isInterrupt(cause) || isNestedBegin(cause)) {
                 return true;
             }
             for (StackTraceElement frame : cause.getStackTrace()) {
@@ -124,16 +153,30 @@ final class JdbcGuard {
     }
 
     private void requireNoAbort() throws StorageException {
-        if (abort != null) {
-            throw new StorageException("SQLite rolled the transaction back after an error that was caught; let it propagate: "
-                    + abort.getMessage(), abort);
+        if (abort == null) {
+            return;
         }
+        if (!StorageFailures.concernsDatabase(abort)) {
+            throw TransactionMisuse.control(abort);
+        }
+        throw new StorageException("SQLite rolled the transaction back after an error that was caught: " + abort.getMessage(), abort);
     }
 
-    /** Returns whether the hooks have stopped a statement. */
+    private boolean hasRefused() {
+        if (hooks != null && isEntered) {
+            hooks.checkFirstStatement();
+            hasRefused |= hooks.hasRefused();
+        }
+        return hasRefused;
+    }
+
+    private static boolean isViolation(Throwable cause) {
+        return String.valueOf(cause.getMessage()).contains("FOREIGN KEY constraint");
+    }
+
+    /** Returns whether the hooks have stopped a statement that had no error of its own. */
     private boolean isInterrupt(Throwable cause) {
-        return hooks != null && hooks.hasEnded()
-                && cause instanceof SQLException && ((SQLException) cause).getErrorCode() == SQLITE_INTERRUPT;
+        return hooks != null && isEntered && hooks.hasEnded() && String.valueOf(cause.getMessage()).contains("(interrupted)");
     }
 
     /** Without hooks this begins a transaction if none is open, which is the only test for that in SQL. */

@@ -99,6 +99,7 @@ final class Receiver {
      */
     private <E extends Exception> Transaction handle(Inbox.Delivery delivery, Message message, Handler<E> handler, Hold hold)
             throws E, StorageException {
+        boolean canRepeat = true;
         while (true) {
             try {
                 if (!inbox.provideFile(delivery)) {
@@ -111,17 +112,20 @@ final class Receiver {
                 continue;
             }
 
-            GuardedTransaction guarded = new GuardedTransaction(database);
+            GuardedTransaction guarded = new GuardedTransaction(database, canRepeat);
             Transaction transaction = new Transaction(outbox, guarded, true);
-            marker.begin(message.uid());
             try {
-                guarded.<E>run(passed -> Receiver.<E>call(handler, message, passed), transaction, message.uid());
-                marker.end();
+                guarded.<E>run(passed -> this.<E>call(handler, message, passed), transaction, message.uid());
             } catch (Throwable failure) {
-                // Any other message would have failed too, so this does not count.
-                if (failure instanceof TransactionMisuse || StorageFailures.concernsDatabase(failure)) {
-                    marker.end();
+                if (guarded.needsRepeat()) {
+                    canRepeat = false;
+                    continue;
+                }
+                if (failure instanceof TransactionMisuse || StorageFailures.concernsDatabase(failure) || !guarded.hasCalledWork()) {
+                    // Any other message would have failed too, so this does not count.
                     hold.excuse();
+                } else {
+                    marker.begin(message.uid());
                 }
                 if (!StorageFailures.isTemporary(failure)) {
                     throw failure;
@@ -145,8 +149,9 @@ final class Receiver {
     }
 
     /** Calls the handler. If it gives up after its storage was full or busy, that failure is thrown instead. */
-    private static <E extends Exception> void call(Handler<E> handler, Message message, Transaction transaction)
+    private <E extends Exception> void call(Handler<E> handler, Message message, Transaction transaction)
             throws E, StorageException {
+        marker.begin(message.uid());
         try (TemporaryFailures caught = TemporaryFailures.watch()) {
             try {
                 handler.handle(message, transaction);
@@ -159,6 +164,9 @@ final class Receiver {
             if (transaction.refusal() != null) {
                 caught.rethrow();
             }
+        } finally {
+            // A restart while the commit waits for another connection is not the message's fault.
+            marker.end();
         }
     }
 

@@ -14,6 +14,11 @@ final class TransactionMisuse extends IllegalStateException {
                 + " and use a SAVEPOINT to undo a part. Do not catch an error that rolls back, such as a full disk", cause);
     }
 
+    static TransactionMisuse openStatement(Throwable cause) {
+        return new TransactionMisuse("a handler or Work returned while a statement that writes was open, so nothing can commit;"
+                + " close the result of each statement with RETURNING", cause);
+    }
+
     static TransactionMisuse rolledBack() {
         return new TransactionMisuse("the transaction was rolled back although its handler or Work returned, as it is on Android after a"
                 + " nested transaction has failed; catch the error inside the nested transaction and call setTransactionSuccessful,"

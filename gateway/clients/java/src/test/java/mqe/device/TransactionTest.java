@@ -1,7 +1,6 @@
 package mqe.device;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -13,11 +12,13 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.sql.Statement;
+import java.util.Arrays;
 import java.util.Collections;
 import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** What JDBC programs do with transactions. */
 class TransactionTest extends Fixture {
@@ -88,26 +89,78 @@ class TransactionTest extends Fixture {
         expectRecovery();
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"setAutoCommit", "BEGIN", "BEGIN IMMEDIATE"})
+    void handlerThatHidesTheErrorOfItsOwnTransactionDecidesNothing(String start) throws Exception {
+        storage.execute("PRAGMA foreign_keys = ON");
+        Handler<RuntimeException> ignore = (message, transaction) -> { };
+        Handler<RuntimeException> reject = (message, transaction) -> transaction.reject(2110);
+        Handler<RuntimeException> replace = (message, transaction) -> Integer.parseInt("without a cause");
+        for (Handler<RuntimeException> reaction : Arrays.asList(ignore, reject, replace)) {
+            expectMisuse((message, transaction) -> {
+                try {
+                    if (start.startsWith("BEGIN")) {
+                        sql(start);
+                    } else {
+                        perform(Misuse.AUTO_COMMIT);
+                    }
+                    record(message, transaction);
+                } catch (SQLException e) {
+                    reaction.handle(message, transaction);
+                }
+            });
+        }
+        expectRecovery();
+        assertItems(gateway.requests("/failed"));
+    }
+
     @Test
-    void workThatJoinsAnOpenTransactionCommits() throws Exception {
-        device.transaction(transaction -> {
-            assertFalse(connection.getAutoCommit());
-            connection.setAutoCommit(false);
-            sql("INSERT INTO ledger VALUES ('a')");
-        });
-        assertItems(ledger(), "a");
-        assertTrue(connection.getAutoCommit());
+    void shortStatementsAreNotTakenForBegin() throws Exception {
+        String[] statements = {"SELECT 1", "SELECT 1 WHERE 0", "SAVEPOINT part", "DELETE FROM ledger WHERE 0", "PRAGMA none"};
+        for (String statement : statements) {
+            device.transaction(transaction -> sql(statement));
+        }
+        assertEquals(5, storage.query("SELECT 1 FROM mqe_transactions").size());
+    }
+
+    @Test
+    void handlerMayRepairOldViolationsButNotAddOne() throws Exception {
+        storage.execute("CREATE TABLE lines (id INTEGER PRIMARY KEY, parent REFERENCES lines DEFERRABLE INITIALLY DEFERRED)");
+        storage.execute("INSERT INTO lines VALUES (1, 8), (2, 8), (3, 9), (4, 9)");
+        storage.execute("PRAGMA foreign_keys = ON");
+        device.transaction(transaction -> sql("INSERT INTO lines VALUES (8, NULL)"));
+        gateway.script("/next", ORDER, message("u2", "b"));
+        assertThrows(StorageException.class, () -> device.run((message, transaction) ->
+                sql(message.uid().equals("u1") ? "INSERT INTO lines VALUES (9, NULL)" : "INSERT INTO lines VALUES (10, 99)")));
+        assertEquals(6, storage.query("SELECT 1 FROM lines").size());
+    }
+
+    @Test
+    void openWritingStatementIsAMisuse() throws Exception {
+        try (Statement statement = connection.createStatement()) {
+            Work<SQLException> work = transaction -> statement.executeQuery("INSERT INTO ledger VALUES ('a') RETURNING body");
+            assertTrue(assertThrows(IllegalStateException.class, () -> device.transaction(work)).getMessage().contains("RETURNING"));
+        }
     }
 
     @Test
     void caughtErrorThatRolledBackCommitsNothing() throws Exception {
         storage.execute("CREATE TABLE customers (name NOT NULL)");
-        gateway.script("/next", ORDER);
-        assertThrows(StorageException.class, () -> device.run((message, transaction) -> {
+        expectMisuse((message, transaction) -> {
             assertThrows(StorageException.class, () -> storage.execute("INSERT OR ROLLBACK INTO customers VALUES (NULL)"));
             record(message, transaction);
-        }));
+        });
         expectRecovery();
+    }
+
+    @Test
+    void errorThatRollsBackAndPropagatesIsTheMessagesFault() throws Exception {
+        storage.execute("CREATE TABLE customers (name NOT NULL ON CONFLICT ROLLBACK)");
+        gateway.script("/next", ORDER);
+        Handler<SQLException> handler = (message, transaction) -> sql("INSERT INTO customers VALUES (NULL)");
+        assertTrue(assertThrows(SQLException.class, () -> device.run(handler)).getMessage().contains("NOT NULL"));
+        expectRecovery();
+        assertEquals(1, gateway.requests("/failed").size());
     }
 
     @Test
@@ -186,8 +239,7 @@ class TransactionTest extends Fixture {
                 }
                 break;
             case CAUGHT_AUTO_COMMIT:
-                connection.setAutoCommit(false);
-                assertThrows(SQLException.class, connection::commit);
+                assertThrows(SQLException.class, () -> connection.setAutoCommit(false));
                 assertThrows(SQLException.class, () -> connection.setAutoCommit(true));
                 break;
             case WRITE_AFTER_CAUGHT_ROLLBACK:

@@ -29,7 +29,7 @@ class WaitingTest extends Fixture {
         gateway.script("/next", message("u1", "a"), message("u2", "b"));
         runUntil((message, transaction) -> {
             if (calls.incrementAndGet() == 20) {
-                assertTrue(hasTrouble("SQLITE_FULL"));
+                assertTrue(hasTrouble("disk is full"));
                 storage.query("PRAGMA max_page_count = 1000");
             }
             record(message, transaction);
