@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 
@@ -16,6 +17,15 @@ class Attempt:
     @property
     def outlasts_crash(self) -> bool:
         return self._path is not None
+
+    @contextmanager
+    def during(self, uid: str) -> Iterator[None]:
+        """Enclose work that only a crash leaves unfinished."""
+        self.begin(uid)
+        try:
+            yield
+        finally:
+            self.end()
 
     def begin(self, uid: str) -> None:
         self._uid = uid

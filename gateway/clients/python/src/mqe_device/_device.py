@@ -424,30 +424,30 @@ class Device:
         except Release as release:
             query = f"?delay={release.delay}" if release.delay else ""
             self._settlement = _Settlement("POST", f"{path}/release{query}", condition)
-            self._attempt.end()
             # Keep the file for the next delivery.
             return True
         except Wait as wait:
             self._hold(delivery)
             self._receiving.wait(wait.seconds)
             return False
-        except Exception as error:
-            if is_temporary(error):
+        except (Exception, SystemExit) as error:
+            if isinstance(error, Exception) and is_temporary(error):
                 self._hold(delivery)
                 _postpone(self._receiving, "store a message", Unavailable(f"{type(error).__name__}: {error}"))
                 return False
             if isinstance(error, (TransactionError, StorageError)):
                 # The program is at fault, and not the message.
                 self._hold(delivery)
+            elif is_called:
+                self._attempt.begin(message.uid)
             raise
-        self._attempt.end()
         self._inbox.discard(delivery.digest)
         return is_called
 
     def _call(self, handler: Callable[[Message], object], delivery: Delivery) -> None:
-        self._attempt.begin(delivery.message.uid)
         try:
-            with self._store.handling(delivery.message.uid):
+            # A restart while the transaction waits for another connection is not the message's fault.
+            with self._store.handling(delivery.message.uid), self._attempt.during(delivery.message.uid):
                 call_handler(handler, self._inbox.with_file(delivery))
         except (Reject, Release) as decision:
             # A handler that declines after any error must not give up a good message for a full disk.
@@ -456,7 +456,6 @@ class Device:
             raise
 
     def _hold(self, delivery: Delivery) -> None:
-        self._attempt.end()
         self._held = delivery
         self._link.abort()
 
