@@ -5,12 +5,16 @@ import java.sql.PreparedStatement;
 import java.sql.SQLException;
 
 /**
- * Inserts a transaction's token with a violated foreign key, so that every COMMIT fails until {@link #release}.
+ * Inserts a row with a violated foreign key, so that every COMMIT fails until {@link #release}.
  *
  * <p>Where the application does not enforce foreign keys, only that one statement is compiled with them. SQLite applies these pragmas
  * when it compiles them. Running them would also recompile the statement, and abort the application's open queries.
  */
 final class CommitBlocker implements AutoCloseable {
+    /** It is temporary, so that the application's PRAGMA foreign_key_check does not find the row. */
+    static final String TABLE = "CREATE TEMP TABLE IF NOT EXISTS mqe_blockers (id INTEGER PRIMARY KEY,"
+            + " deferred_key REFERENCES mqe_blockers DEFERRABLE INITIALLY DEFERRED, immediate_key REFERENCES mqe_blockers)";
+
     /** Whether the application enforces foreign keys. Otherwise any violation is this one. */
     final boolean isEnforced;
     private final Connection connection;
@@ -21,30 +25,28 @@ final class CommitBlocker implements AutoCloseable {
         this.connection = connection;
         this.isEnforced = isEnforced;
         if (isEnforced) {
-            insert = connection.prepareStatement("INSERT INTO mqe_transactions (token, blocker) VALUES (?, 0)");
+            insert = connection.prepareStatement("INSERT INTO mqe_blockers (deferred_key) VALUES (0)");
             return;
         }
         try {
             applyPragma("foreign_keys = ON");
             applyPragma("defer_foreign_keys = ON");
-            insert = connection.prepareStatement("INSERT INTO mqe_transactions (token, immediate_blocker) VALUES (?, 0)");
+            insert = connection.prepareStatement("INSERT INTO mqe_blockers (immediate_key) VALUES (0)");
         } finally {
             applyPragma("defer_foreign_keys = OFF");
             applyPragma("foreign_keys = OFF");
         }
     }
 
-    void block(String token) throws SQLException {
+    void block() throws SQLException {
         if (!isEnforced) {
             applyPragma("defer_foreign_keys = ON");
         }
-        insert.setString(1, token);
         insert.executeUpdate();
     }
 
     void release() throws SQLException {
-        String clear = "UPDATE mqe_transactions SET blocker = NULL, immediate_blocker = NULL WHERE 0 IN (blocker, immediate_blocker)";
-        try (PreparedStatement statement = connection.prepareStatement(clear)) {
+        try (PreparedStatement statement = connection.prepareStatement("DELETE FROM mqe_blockers")) {
             statement.executeUpdate();
         }
         if (!isEnforced) {

@@ -16,9 +16,7 @@ final class Database {
         "CREATE TABLE IF NOT EXISTS mqe_outbox (id INTEGER PRIMARY KEY AUTOINCREMENT, is_result INTEGER NOT NULL, target TEXT NOT NULL,"
             + " headers TEXT NOT NULL, sequence INTEGER NOT NULL DEFAULT 0, refusal TEXT, body BLOB)",
         "CREATE INDEX IF NOT EXISTS mqe_outbox_refusal ON mqe_outbox (refusal)",
-        "CREATE TABLE IF NOT EXISTS mqe_transactions (id INTEGER PRIMARY KEY, token TEXT NOT NULL,"
-            + " blocker INTEGER REFERENCES mqe_transactions (id) DEFERRABLE INITIALLY DEFERRED,"
-            + " immediate_blocker INTEGER REFERENCES mqe_transactions (id))",
+        "CREATE TABLE IF NOT EXISTS mqe_transactions (id INTEGER PRIMARY KEY, token TEXT NOT NULL)",
         "CREATE TABLE IF NOT EXISTS mqe_accepted_restores (id INTEGER PRIMARY KEY)",
     };
 

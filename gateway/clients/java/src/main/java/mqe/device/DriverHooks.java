@@ -13,13 +13,18 @@ import org.sqlite.SQLiteConnection;
 final class DriverHooks extends ProgressHandler implements SQLiteCommitListener {
     /** The number of SQLite's instructions in BEGIN, so that each such statement calls {@link #progress} once. */
     private static final int STEPS_PER_CALL = 3;
+    /** Recording each caller would make a long query far slower. */
+    private static final int TRACED_CALLS_MAX = 2_000;
 
     private final SQLiteConnection connection;
     private boolean isWatching;
     private boolean wasAutoCommit;
     private boolean hasEnded;
     private boolean hasRefused;
+    private boolean isEnforced;
     private long progressCalls;
+    /** The stack of the latest call of {@link #progress}, or null. */
+    private Throwable lastCall;
 
     private DriverHooks(SQLiteConnection connection) {
         this.connection = connection;
@@ -37,7 +42,7 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         return hooks;
     }
 
-    void watch() throws SQLException {
+    void watch(boolean enforcesForeignKeys) throws SQLException {
         // This clears the connection's last error.
         connection.prepareStatement("SELECT 1").close();
         ProgressHandler.setHandler(connection, STEPS_PER_CALL, this);
@@ -45,28 +50,28 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         wasAutoCommit = true;
         hasEnded = false;
         hasRefused = false;
+        isEnforced = enforcesForeignKeys;
         progressCalls = 0;
     }
 
     /** Allows statements again, and restores the driver's flag, which setSavepoint clears too. */
     void unwatch() throws SQLException {
-        checkFirstStatement();
+        checkLastError();
         isWatching = false;
         connection.getConnectionConfig().setAutoCommit(true);
         ProgressHandler.clearHandler(connection);
     }
 
-    /**
-     * Notes if the application's only statement so far was BEGIN. After a statement that succeeds the driver runs a BEGIN of its
-     * own, which leaves the same error.
-     */
-    void checkFirstStatement() {
-        if (isWatching && progressCalls == 1) {
-            try {
-                connection.getDatabase().throwex(0);
-            } catch (SQLException lastError) {
-                hasRefused |= JdbcGuard.isNestedBegin(lastError);
-            }
+    /** Notes if the connection's last error shows a blocked COMMIT, or the application's own BEGIN. */
+    void checkLastError() {
+        if (!isWatching || progressCalls == 0) {
+            return;
+        }
+        try {
+            connection.getDatabase().throwex(0);
+        } catch (SQLException error) {
+            hasRefused |= !isEnforced && JdbcGuard.isViolation(error);
+            hasRefused |= JdbcGuard.isNestedBegin(error) && (progressCalls == 1 || isOwnError());
         }
     }
 
@@ -93,18 +98,31 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
     /** Returns 1 to interrupt the statement. setAutoCommit changes the driver's flag, and then runs one. */
     @Override
     protected int progress() {
-        progressCalls++;
-        if (connection.getConnectionConfig().isAutoCommit() != wasAutoCommit) {
-            wasAutoCommit = !wasAutoCommit;
-            hasRefused |= !isInSetSavepoint();
+        lastCall = ++progressCalls <= TRACED_CALLS_MAX ? new Throwable() : null;
+        boolean isAutoCommit = connection.getConnectionConfig().isAutoCommit();
+        if (isAutoCommit != wasAutoCommit) {
+            wasAutoCommit = isAutoCommit;
+            hasRefused |= !isInDriver(new Throwable(), ".setSavepoint");
+        } else if (!isAutoCommit && lastCall != null) {
+            hasRefused |= isInDriver(lastCall, "Connection.commit");
         }
         return hasEnded || hasRefused ? 1 : 0;
     }
 
-    private static boolean isInSetSavepoint() {
-        for (StackTraceElement frame : new Throwable().getStackTrace()) {
-            if (frame.getClassName().startsWith("org.sqlite.") && frame.getMethodName().equals("setSavepoint")) {
-                return true;
+    /** The driver runs a BEGIN of its own after each statement, whose error stays while a query that is already compiled returns rows. */
+    private boolean isOwnError() {
+        return lastCall != null && !isInDriver(lastCall, ".ensureAutoCommit", "ResultSet.", "PreparedStatement.");
+    }
+
+    private static boolean isInDriver(Throwable call, String... parts) {
+        for (StackTraceElement frame : call.getStackTrace()) {
+            if (frame.getClassName().startsWith("org.sqlite.")) {
+                String method = frame.getClassName() + "." + frame.getMethodName();
+                for (String part : parts) {
+                    if (method.contains(part)) {
+                        return true;
+                    }
+                }
             }
         }
         return false;

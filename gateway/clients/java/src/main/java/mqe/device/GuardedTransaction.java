@@ -116,10 +116,9 @@ final class GuardedTransaction {
 
     private void mark() throws StorageException {
         storage.execute("DELETE FROM mqe_transactions WHERE id <= (SELECT MAX(id) FROM mqe_transactions) - ?", TOKENS_KEPT);
+        storage.execute("INSERT INTO mqe_transactions (token) VALUES (?)", token);
         if (guard != null && (canRepeat || !guard.isEnforced())) {
-            guard.blockCommits(token);
-        } else {
-            storage.execute("INSERT INTO mqe_transactions (token) VALUES (?)", token);
+            guard.blockCommits();
         }
         storage.execute("SAVEPOINT mqe_work");
     }

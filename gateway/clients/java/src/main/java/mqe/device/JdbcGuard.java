@@ -9,7 +9,6 @@ import java.util.regex.Pattern;
 final class JdbcGuard {
     private static final Pattern CONTROL_SQL =
             Pattern.compile("(?i)\\s*(BEGIN|COMMIT|END|ROLLBACK)(\\s+(DEFERRED|IMMEDIATE|EXCLUSIVE))?(\\s+TRANSACTION)?[\\s;]*");
-    private static final Pattern CONTROL_METHOD = Pattern.compile(".*(?i:sqlite).*Connection\\.(setAutoCommit|commit|rollback)");
 
     private final JdbcStorage storage;
     private final CommitBlocker blocker;
@@ -29,12 +28,17 @@ final class JdbcGuard {
         this.hooks = hooks;
         // Reading a table loads any change of the schema, for which SQLite would compile the blocker again.
         storage.query("SELECT 1 FROM mqe_state");
+        storage.execute(CommitBlocker.TABLE);
         boolean isEnforced = Database.number(storage.query("PRAGMA foreign_keys").get(0)[0]) != 0;
         try {
             blocker = new CommitBlocker(connection, isEnforced);
         } catch (SQLException e) {
             throw databaseFailure(e);
         }
+    }
+
+    static boolean isViolation(Throwable cause) {
+        return String.valueOf(cause.getMessage()).contains("FOREIGN KEY constraint");
     }
 
     static boolean isNestedBegin(Throwable cause) {
@@ -54,10 +58,9 @@ final class JdbcGuard {
         return isBlocking && blocker.isEnforced && isViolation(commitFailure);
     }
 
-    /** Inserts the transaction's token, and makes commits fail. */
-    void blockCommits(String token) throws StorageException {
+    void blockCommits() throws StorageException {
         try {
-            blocker.block(token);
+            blocker.block();
             isBlocking = true;
         } catch (SQLException e) {
             throw databaseFailure(e);
@@ -66,7 +69,9 @@ final class JdbcGuard {
 
     void allowCommit() throws StorageException {
         try {
-            blocker.release();
+            if (isBlocking) {
+                blocker.release();
+            }
         } catch (SQLException e) {
             throw databaseFailure(e);
         }
@@ -76,7 +81,7 @@ final class JdbcGuard {
     void enter() throws StorageException {
         try {
             if (hooks != null) {
-                hooks.watch();
+                hooks.watch(blocker.isEnforced);
             }
         } catch (SQLException e) {
             throw databaseFailure(e);
@@ -126,18 +131,13 @@ final class JdbcGuard {
         if (hasRefused()) {
             return true;
         }
+        // With hooks, a violation that they have not seen is on another connection, unless a rollback has followed it.
+        boolean mayBeBlocked = !blocker.isEnforced && (hooks == null || hooks.hasEnded());
         for (Throwable cause : StorageFailures.chain(failure)) {
-            if (!(cause instanceof SQLException)) {
-                continue;
-            }
-            boolean isBlockedCommit = !blocker.isEnforced && isViolation(cause);
-            if (isBlockedCommit || isInterrupt(cause) || isNestedBegin(cause)) {
+            boolean isAttempt = (mayBeBlocked && isViolation(cause)) || isInterrupt(cause) || isNestedBegin(cause)
+                    || String.valueOf(cause.getMessage()).contains("in auto-commit mode");
+            if (cause instanceof SQLException && isAttempt) {
                 return true;
-            }
-            for (StackTraceElement frame : cause.getStackTrace()) {
-                if (CONTROL_METHOD.matcher(frame.getClassName() + "." + frame.getMethodName()).matches()) {
-                    return !StorageFailures.concernsDatabase(cause);
-                }
             }
         }
         return false;
@@ -164,14 +164,10 @@ final class JdbcGuard {
 
     private boolean hasRefused() {
         if (hooks != null && isEntered) {
-            hooks.checkFirstStatement();
+            hooks.checkLastError();
             hasRefused |= hooks.hasRefused();
         }
         return hasRefused;
-    }
-
-    private static boolean isViolation(Throwable cause) {
-        return String.valueOf(cause.getMessage()).contains("FOREIGN KEY constraint");
     }
 
     /** Returns whether the hooks have stopped a statement that had no error of its own. */

@@ -28,6 +28,8 @@ public final class JdbcStorage implements Storage {
     public JdbcStorage(Connection connection) throws StorageException {
         this.connection = connection;
         Durability.raise(this, () -> Durability.level(this));
+        // Creating it later would abort the application's open queries.
+        execute(CommitBlocker.TABLE);
     }
 
     @Override

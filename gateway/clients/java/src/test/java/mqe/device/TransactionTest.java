@@ -114,6 +114,48 @@ class TransactionTest extends Fixture {
         assertItems(gateway.requests("/failed"));
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"ON", "OFF"})
+    void hiddenErrorIsNoticedAfterOtherStatements(String foreignKeys) throws Exception {
+        storage.execute("PRAGMA foreign_keys = " + foreignKeys);
+        storage.execute("ATTACH ':memory:' AS other");
+        expectMisuse((message, transaction) -> {
+            record(message, transaction);
+            assertThrows(SQLException.class, () -> sql("BEGIN IMMEDIATE"));
+        });
+        expectMisuse((message, transaction) -> {
+            connection.setSavepoint();
+            record(message, transaction);
+            assertThrows(SQLException.class, connection::commit);
+        });
+        expectRecovery();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"ON", "OFF"})
+    void handlerSeesNothingOfTheGuard(String foreignKeys) throws Exception {
+        storage.execute("PRAGMA foreign_keys = " + foreignKeys);
+        gateway.script("/next", ORDER);
+        try (PreparedStatement cached = connection.prepareStatement("SELECT body FROM ledger")) {
+            runUntil((message, transaction) -> {
+                assertItems(storage.query("PRAGMA foreign_key_check"));
+                sql("INSERT INTO ledger VALUES ('a')");
+                assertTrue(cached.execute());
+            }, seen("DELETE", 1));
+        }
+        assertItems(ledger(), "a");
+    }
+
+    @Test
+    void violationOnAnotherConnectionIsNoMisuse() throws Exception {
+        try (Connection other = DriverManager.getConnection("jdbc:sqlite::memory:?foreign_keys=on");
+                Statement statement = other.createStatement()) {
+            statement.execute("CREATE TABLE lines (id INTEGER PRIMARY KEY, parent REFERENCES lines)");
+            Work<SQLException> work = transaction -> statement.execute("INSERT INTO lines VALUES (1, 9)");
+            assertThrows(SQLException.class, () -> device.transaction(work));
+        }
+    }
+
     @Test
     void shortStatementsAreNotTakenForBegin() throws Exception {
         String[] statements = {"SELECT 1", "SELECT 1 WHERE 0", "SAVEPOINT part", "DELETE FROM ledger WHERE 0", "PRAGMA none"};
