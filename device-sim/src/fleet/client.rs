@@ -100,6 +100,12 @@ impl Client {
             watch::Sender::new(Status { open_puts: store.content().state.outbox.len(), ..Status::default() });
         let (store, outbox_notify, connections) = (Mutex::new(store), Notify::new(), AtomicU64::new(0));
         let node = AtomicUsize::new(0);
+        let mqtt_listeners = match &options.route {
+            _ if protocol == DeviceProtocol::Http => String::new(),
+            Route::To(listeners) => listeners.clone(),
+            // This route leads to the local proxies that inject faults.
+            Route::Each(_) => shared.protocols.mqtt.clone(),
+        };
         let endpoint = Arc::new(Endpoint {
             id,
             options,
@@ -112,11 +118,7 @@ impl Client {
             } else {
                 shared.protocols.http.clone()
             },
-            mqtt_listeners: if protocol == DeviceProtocol::Http {
-                String::new()
-            } else {
-                shared.protocols.mqtt.clone()
-            },
+            mqtt_listeners,
             inbox_sender,
             outcomes: std::sync::Mutex::default(),
             sockets,
