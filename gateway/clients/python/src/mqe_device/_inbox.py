@@ -211,10 +211,7 @@ class Inbox:
             if self._body_files:
                 message = FileMessage(message, self._directory.file(digest))
             else:
-                # The body may not fit into memory.
-                self._attempt.begin(uid)
-                message = replace(message, body=self._directory.read(digest))
-                self._attempt.end()
+                message = replace(message, body=self._load(uid, digest))
             self._mismatches.pop(digest, None)
             self._unfinished.pop(uid, None)
             return _delivery(download.headers, digest, message)
@@ -226,6 +223,15 @@ class Inbox:
             return None
         self._unfinished.pop(uid, None)
         return _delivery(download.headers, digest, message, is_corrupt=True)
+
+    def _load(self, uid: str, digest: str) -> bytes:
+        """Read a body. If it does not fit into memory, that counts as a failure on its message."""
+        try:
+            with self._attempt.during(uid):
+                return self._directory.read(digest)
+        except MemoryError:
+            self._attempt.begin(uid)
+            raise
 
 
 def _delivery(
