@@ -1,30 +1,29 @@
 package mqe.device;
 
 import java.sql.Connection;
+import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.Statement;
 import org.sqlite.ProgressHandler;
 import org.sqlite.SQLiteCommitListener;
 import org.sqlite.SQLiteConnection;
 
 /**
  * Uses the hooks of the driver org.xerial:sqlite-jdbc to see what the application does on the connection, even if it catches the errors.
- * Every statement is interrupted once the application has called setAutoCommit, or the transaction has ended.
+ * Every statement is interrupted once the application has attempted to commit, or the transaction has ended.
  */
 final class DriverHooks extends ProgressHandler implements SQLiteCommitListener {
-    /** The number of SQLite's instructions in BEGIN, so that each such statement calls {@link #progress} once. */
+    /** The number of SQLite's instructions in COMMIT, so that each such statement calls {@link #progress}. */
     private static final int STEPS_PER_CALL = 3;
-    /** Recording each caller would make a long query far slower. */
-    private static final int TRACED_CALLS_MAX = 2_000;
+    /** Inspecting each caller would make a long query far slower. Beyond this, only the last error shows a commit. */
+    private static final int TRACED_CALLS_MAX = 1_000;
 
     private final SQLiteConnection connection;
     private boolean isWatching;
-    private boolean wasAutoCommit;
     private boolean hasEnded;
     private boolean hasRefused;
     private boolean isEnforced;
     private long progressCalls;
-    /** The stack of the latest call of {@link #progress}, or null. */
-    private Throwable lastCall;
 
     private DriverHooks(SQLiteConnection connection) {
         this.connection = connection;
@@ -42,36 +41,40 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         return hooks;
     }
 
+    /** Also clears the driver's auto-commit flag. With it, commit and rollback would fail before they reach any hook. */
     void watch(boolean enforcesForeignKeys) throws SQLException {
         // This clears the connection's last error.
         connection.prepareStatement("SELECT 1").close();
         ProgressHandler.setHandler(connection, STEPS_PER_CALL, this);
+        connection.getConnectionConfig().setAutoCommit(false);
         isWatching = true;
-        wasAutoCommit = true;
+        isEnforced = enforcesForeignKeys;
         hasEnded = false;
         hasRefused = false;
-        isEnforced = enforcesForeignKeys;
         progressCalls = 0;
     }
 
-    /** Allows statements again, and restores the driver's flag, which setSavepoint clears too. */
     void unwatch() throws SQLException {
-        checkLastError();
-        isWatching = false;
-        connection.getConnectionConfig().setAutoCommit(true);
-        ProgressHandler.clearHandler(connection);
+        try {
+            checkLastError();
+        } finally {
+            isWatching = false;
+            connection.getConnectionConfig().setAutoCommit(true);
+            ProgressHandler.clearHandler(connection);
+        }
     }
 
-    /** Notes if the connection's last error shows a blocked COMMIT, or the application's own BEGIN. */
-    void checkLastError() {
-        if (!isWatching || progressCalls == 0) {
+    /** Notes if the connection's last error is that of BEGIN or a blocked COMMIT. */
+    void checkLastError() throws SQLException {
+        if (!isWatching) {
             return;
         }
         try {
             connection.getDatabase().throwex(0);
         } catch (SQLException error) {
-            hasRefused |= !isEnforced && JdbcGuard.isViolation(error);
-            hasRefused |= JdbcGuard.isNestedBegin(error) && (progressCalls == 1 || isOwnError());
+            // A statement that violates one of the application's keys resets the number of changed rows.
+            boolean isBlockedCommit = JdbcGuard.isViolation(error) && (!isEnforced || hasChangedRows());
+            hasRefused |= isBlockedCommit || JdbcGuard.isNestedBegin(error);
         }
     }
 
@@ -95,34 +98,23 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         hasEnded |= isWatching;
     }
 
-    /** Returns 1 to interrupt the statement. setAutoCommit changes the driver's flag, and then runs one. */
+    /** Returns 1 to interrupt the statement. setAutoCommit(true) sets the driver's flag, and then runs COMMIT. */
     @Override
     protected int progress() {
-        lastCall = ++progressCalls <= TRACED_CALLS_MAX ? new Throwable() : null;
-        boolean isAutoCommit = connection.getConnectionConfig().isAutoCommit();
-        if (isAutoCommit != wasAutoCommit) {
-            wasAutoCommit = isAutoCommit;
-            hasRefused |= !isInDriver(new Throwable(), ".setSavepoint");
-        } else if (!isAutoCommit && lastCall != null) {
-            hasRefused |= isInDriver(lastCall, "Connection.commit");
-        }
+        hasRefused |= connection.getConnectionConfig().isAutoCommit() || (++progressCalls <= TRACED_CALLS_MAX && isInCommit());
         return hasEnded || hasRefused ? 1 : 0;
     }
 
-    /** The driver runs a BEGIN of its own after each statement, whose error stays while a query that is already compiled returns rows. */
-    private boolean isOwnError() {
-        return lastCall != null && !isInDriver(lastCall, ".ensureAutoCommit", "ResultSet.", "PreparedStatement.");
+    private boolean hasChangedRows() throws SQLException {
+        try (Statement statement = connection.createStatement(); ResultSet row = statement.executeQuery("SELECT changes()")) {
+            return row.next() && row.getLong(1) > 0;
+        }
     }
 
-    private static boolean isInDriver(Throwable call, String... parts) {
-        for (StackTraceElement frame : call.getStackTrace()) {
-            if (frame.getClassName().startsWith("org.sqlite.")) {
-                String method = frame.getClassName() + "." + frame.getMethodName();
-                for (String part : parts) {
-                    if (method.contains(part)) {
-                        return true;
-                    }
-                }
+    private static boolean isInCommit() {
+        for (StackTraceElement frame : new Throwable().getStackTrace()) {
+            if (frame.getMethodName().equals("commit") && frame.getClassName().equals(SQLiteConnection.class.getName())) {
+                return true;
             }
         }
         return false;

@@ -164,7 +164,11 @@ final class JdbcGuard {
 
     private boolean hasRefused() {
         if (hooks != null && isEntered) {
-            hooks.checkLastError();
+            try {
+                hooks.checkLastError();
+            } catch (SQLException e) {
+                Link.LOG.log(Level.FINE, "cannot read the connection's last error", e);
+            }
             hasRefused |= hooks.hasRefused();
         }
         return hasRefused;

@@ -26,7 +26,7 @@ class TransactionTest extends Fixture {
 
     enum Misuse {
         AUTO_COMMIT, AUTO_COMMIT_WITH_ROLLBACK, CAUGHT_AUTO_COMMIT, COMMIT, ROLLBACK, SQL_BEGIN, SQL_COMMIT, SQL_ROLLBACK, STORAGE_COMMIT,
-        CAUGHT_STORAGE_BEGIN, WRITE_AFTER_CAUGHT_ROLLBACK, RETRY_AFTER_ROLLBACK
+        CAUGHT_STORAGE_BEGIN, WRITE_AFTER_CAUGHT_ROLLBACK, RETRY_AFTER_ROLLBACK, CAUGHT_COMMIT, CAUGHT_ROLLBACK
     }
 
     @ParameterizedTest
@@ -46,13 +46,15 @@ class TransactionTest extends Fixture {
         expectRecovery();
     }
 
-    @Test
-    void commitIsPreventedWhereTheApplicationEnforcesForeignKeys() throws Exception {
+    @ParameterizedTest
+    @EnumSource
+    void commitIsPreventedWhereTheApplicationEnforcesForeignKeys(Misuse misuse) throws Exception {
         storage.execute("CREATE TABLE lines (id INTEGER PRIMARY KEY, parent REFERENCES lines)");
         storage.execute("PRAGMA foreign_keys = ON");
         expectMisuse((message, transaction) -> {
             record(message, transaction);
-            perform(Misuse.AUTO_COMMIT);
+            sql("WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 5000) INSERT INTO lines SELECT i, NULL FROM n");
+            perform(misuse);
         });
         expectRecovery();
         assertEquals(1, pragma("foreign_keys"));
@@ -144,6 +146,25 @@ class TransactionTest extends Fixture {
             }, seen("DELETE", 1));
         }
         assertItems(ledger(), "a");
+    }
+
+    @Test
+    void caughtViolationOfTheApplicationsOwnKeyIsNoMisuse() throws Exception {
+        storage.execute("CREATE TABLE lines (id INTEGER PRIMARY KEY, parent REFERENCES lines)");
+        storage.execute("CREATE TABLE notes (line REFERENCES lines)");
+        storage.execute("INSERT INTO lines VALUES (1, NULL), (2, 1)");
+        storage.execute("PRAGMA foreign_keys = ON");
+        String[] violations = {
+            "INSERT INTO notes VALUES (9)", "INSERT OR FAIL INTO notes VALUES (1), (9)", "INSERT OR IGNORE INTO lines VALUES (3, 9)",
+            "UPDATE lines SET parent = 9 WHERE id = 2", "DELETE FROM lines WHERE id = 1", "REPLACE INTO lines VALUES (2, 9)",
+        };
+        for (String violation : violations) {
+            device.transaction(transaction -> {
+                sql("INSERT INTO ledger VALUES ('a')");
+                assertThrows(SQLException.class, () -> sql(violation));
+            });
+        }
+        assertEquals(violations.length, ledger().size());
     }
 
     @Test
@@ -281,7 +302,7 @@ class TransactionTest extends Fixture {
                 }
                 break;
             case CAUGHT_AUTO_COMMIT:
-                assertThrows(SQLException.class, () -> connection.setAutoCommit(false));
+                connection.setAutoCommit(false);
                 assertThrows(SQLException.class, () -> connection.setAutoCommit(true));
                 break;
             case WRITE_AFTER_CAUGHT_ROLLBACK:
@@ -289,6 +310,12 @@ class TransactionTest extends Fixture {
                     assertThrows(SQLException.class, () -> sql("INSERT OR ROLLBACK INTO mqe_handled (uid) VALUES (NULL)"));
                     insert.executeUpdate();
                 }
+                break;
+            case CAUGHT_COMMIT:
+                assertThrows(SQLException.class, connection::commit);
+                break;
+            case CAUGHT_ROLLBACK:
+                assertThrows(SQLException.class, connection::rollback);
                 break;
             case RETRY_AFTER_ROLLBACK:
                 sql("ROLLBACK");
