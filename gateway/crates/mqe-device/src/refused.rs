@@ -8,15 +8,14 @@ use std::collections::BTreeMap;
 use mq_wire::Reason;
 use mqe::device_end::{DeviceRecord, DeviceState, OutboxPut};
 use mqe::frame::Refusal;
-use mqe::{DeviceMessage, Sequence, StoreIdentity, Uid};
-use store_types::Id;
+use mqe::{DeviceMessage, Sequence, Uid};
 use tokio::sync::oneshot;
 
 use crate::driver::Command;
 use crate::{Device, DeviceError, Entry, NewPut};
 
-/// The store of the reserved uids, whose ids are sequence numbers. A gateway's identity is random.
-const RESERVED: StoreIdentity = StoreIdentity(*b"mqe refused puts");
+/// The store identity of a reserved uid is this and a sequence number. That of a gateway is random.
+const RESERVED: &[u8; 8] = b"refused:";
 
 /// A put that the gateway has refused permanently. See [`Device::refused`].
 #[derive(Debug, Clone, PartialEq)]
@@ -104,9 +103,11 @@ impl RefusedPuts {
 }
 
 fn uid_of(sequence: Sequence) -> Uid {
-    Uid { store: RESERVED, id: Id::from_u64(sequence.0) }
+    let text = format!("{}{:016x}-1-1", hex::encode(RESERVED), sequence.0);
+    Uid::from_text(&text).unwrap_or_else(|| unreachable!("{text} is a uid"))
 }
 
 fn sequence_of(uid: &Uid) -> Option<Sequence> {
-    (uid.store == RESERVED).then(|| Sequence(uid.id.as_u64()))
+    let number = uid.store.0.strip_prefix(RESERVED)?.try_into().ok()?;
+    Some(Sequence(u64::from_be_bytes(number)))
 }
