@@ -1,6 +1,8 @@
 //! Tests of the HTTP listener behind a proxy, and of the stop report. `interop/tills` runs real proxies.
 
+use integration_tests::ha::{Node, Nodes, Role};
 use integration_tests::peers::{Peers, move_device};
+use integration_tests::postgres::Cluster;
 
 use super::*;
 use crate::GATEWAY;
@@ -136,4 +138,29 @@ fn stopped_library_is_named_until_it_continues_or_is_reset() {
         kill_and_restart(&mut service);
         assert_eq!(service.problems(), "");
     }
+}
+
+#[suite::postgres]
+#[test]
+fn reports_outlast_a_takeover() {
+    let cluster = Cluster::start(0);
+    let config = "[devices]\ndeliveries_max = 2\n";
+    let node = |name| Node::new(Service::prepare(GATEWAY).with_protocols(), &cluster, name, config);
+    let mut nodes = Nodes::start_all(["a", "b"].map(node));
+    let first = nodes.active();
+    let fail_once = |node: &Service| {
+        let poison = call(node, "GET messages/next", &[REPORTS], "");
+        let failed = format!("POST messages/{}/failed", poison.header("mq-uid"));
+        assert_eq!((&*poison.body, call(node, &failed, &[REPORTS], "").status), ("poison", 204));
+    };
+    send(&nodes[first], "DEV_1", &["poison", "after"]);
+    fail_once(&nodes[first]);
+    assert_eq!(call(&nodes[first], "POST stopped", &[], "incarnation 9").status, 204);
+
+    nodes[first].destroy();
+    nodes[1 - first].wait_until(Role::Active);
+    let second = &nodes[1 - first];
+    second.wait_until_problem("the library has stopped at 1 device (DEV-1)");
+    fail_once(second);
+    assert_eq!(call(second, "GET messages/next?wait=30", &[REPORTS], "").body, "after");
 }
