@@ -138,6 +138,19 @@ fn halt_names_an_older_peer_that_still_delivers_its_copies() {
 
 #[suite::released]
 #[test]
+fn stopped_shop_moves_to_an_older_peer_without_its_report() {
+    let peers = start_mixed_peers();
+    let [newer, older] = &peers.gateways;
+    add_shops(newer, 3);
+    put_at_peer(newer, "list", 3);
+    crate::http::call(newer, "POST /v1/devices/SHOP2/stopped", &[], "incarnation 9");
+    newer.wait_until_problem("the library has stopped");
+    peers.move_device(0, "SHOP2 --to GATE2").assert_success();
+    assert_eq!((received(older, "SHOP2").concat(), newer.problems()), ("list".to_owned(), String::new()));
+}
+
+#[suite::released]
+#[test]
 fn shops_move_to_and_from_an_older_peer_during_a_rollout() {
     let peers = start_mixed_peers();
     let [newer, older] = &peers.gateways;
