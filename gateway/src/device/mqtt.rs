@@ -114,6 +114,7 @@ pub(super) fn upgrade(
     server: Arc<DeviceServer>,
     origin: ClientOrigin,
     request: Request,
+    is_proxied: bool,
 ) -> Result<Response, WebSocketError> {
     let response = websocket::accept(&request)?;
     // A proxy can send the request on a connection that it opened long before.
@@ -123,20 +124,21 @@ pub(super) fn upgrade(
         if let Ok(Ok(parts)) = upgraded.map(hyper::upgrade::Upgraded::downcast::<TokioIo<PipeIo>>) {
             let pipe = parts.io.into_inner().into_pipe(&parts.read_buf);
             drop(parts.read_buf);
-            serve_upgraded(server, pipe, origin).await;
+            serve_upgraded(server, pipe, origin, is_proxied).await;
         }
     });
     Ok(response)
 }
 
-async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: ClientOrigin) {
+async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: ClientOrigin, is_proxied: bool) {
     let Ok(core) = server.core.live_connection().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
     let (span, pending_login) = (
         telemetry::device_connection(conn, origin.address),
         server.traffic.pending_logins.register(conn, false),
     );
-    let wire = PacketStream::new(pipe, server.write_stall).over_websocket();
+    let wire = PacketStream::new(pipe, server.write_stall)
+        .over_websocket(is_proxied && !server.counts_proxied_deliveries);
     run_connection(&server, &core, wire, origin, pending_login).instrument(span).await;
 }
 

@@ -1,6 +1,5 @@
 //! Detects requests that come through an HTTP proxy, and fits response headers to its buffer (http.md#proxies).
 
-use axum::http::request::Parts;
 use axum::http::{HeaderMap, Version, header};
 
 use super::headers::{TRACE_CONTEXT, prefers};
@@ -15,9 +14,8 @@ const CONTENT_TYPE_BYTES_MAX: usize = 255;
 const SEPARATE_PROPERTIES: &str = "mq-separate-properties";
 
 /// Returns whether a request has passed a proxy. That reads each response to its end, whatever happens to the device's link.
-pub(super) fn is_proxied(request: &Parts) -> bool {
-    request.version == Version::HTTP_10
-        || PROXY_HEADERS.into_iter().any(|name| request.headers.contains_key(name))
+pub(super) fn is_proxied(version: Version, headers: &HeaderMap) -> bool {
+    version == Version::HTTP_10 || PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name))
 }
 
 /// Replaces long properties with their length, if the client can fetch them. Returns whether a proxy can pass the headers on.
