@@ -10,6 +10,7 @@ use mqe_device::{Device, DeviceOptions};
 use mqe_tls::Connector;
 
 use super::*;
+use crate::inputs::shell;
 use crate::tls::devices::wait_for_status;
 
 const SECURE: &str = "
@@ -85,7 +86,9 @@ fn certificates_identify_devices_behind_haproxy() {
     let curl = format!(
         "curl --fail -sS --cacert ca.pem --cert {device}.pem --key {device}.key https://localhost:{https}"
     );
-    assert_shell(hub, &format!("{curl}/v1/devices/{device}/messages/next"), false, "");
+    // Each listener rereads the list separately.
+    let poll = format!("{curl}/v1/devices/{device}/messages/next");
+    wait::until("the refusal", TIMEOUT, || (!shell(hub, &poll).0).then_some(()));
 }
 
 #[suite::tools]
