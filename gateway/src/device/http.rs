@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 pub(super) use messages::body_path;
+pub(super) use proxies::blocking_problem;
 pub(super) use routes::router;
 
 pub(super) use self::headers::MediaType;

@@ -22,7 +22,7 @@ use sha2::{Digest, Sha256};
 use super::Connection;
 use super::headers::TRACE_CONTEXT;
 use super::problem::Problem;
-use super::proxies::fit_headers;
+use super::proxies::{blocking_problem, fit_headers};
 use super::range::{BodyRequest, Selection};
 use super::routes::Device;
 use super::session::{Call, Delivery, MessagePoll, REQUESTS_MAX, Reply, too_many_requests, unavailable};
@@ -34,8 +34,6 @@ use crate::device::text::DevicePayload;
 /// The length above which the tag of a whole message has its digest, so that the client can resume it. Firmware that only receives
 /// short messages may have no space for such a tag.
 const RESUMABLE_BYTES: usize = 16 << 10;
-/// The number of deliveries through a proxy from which a message evidently blocks its device.
-const BLOCKING_DELIVERIES: u8 = 7;
 
 /// Returns the path of a message's body.
 pub(in crate::device) fn body_path(device: DeviceId, uid: Uid) -> String {
@@ -111,13 +109,16 @@ pub(super) async fn next(
         };
 
         let fits = fit_headers(&headers, response.headers_mut());
-        if device.is_proxied && !request.is_resumption() && head.deliveries >= BLOCKING_DELIVERIES {
+        if device.is_proxied
+            && !request.is_resumption()
+            && let Some(problem) = blocking_problem(device.id, &head)
+        {
             if !fits {
                 drop(response);
                 reject_long_headers(&device, head.uid).await?;
                 continue;
             }
-            report_unsettled(&device, head.uid).await;
+            report_unsettled(&device, problem).await;
         }
         // Do not count the first delivery, because that would cost a write for every message.
         let may_count = head.resent && has_end && device.infers_failures;
@@ -126,14 +127,7 @@ pub(super) async fn next(
     }
 }
 
-/// Adds a problem to `status`, because the delivery limit cannot tell a failing program behind a proxy from a broken link.
-async fn report_unsettled(device: &Device, uid: Uid) {
-    let id = device.id;
-    let problem = format!(
-        "device {id} gets message {} again and again through a proxy without settling it, and later ones wait; \
-         see `mqe-gateway devices show {id}`",
-        uid.id
-    );
+async fn report_unsettled(device: &Device, problem: String) {
     let incident = Command::Incident { kind: IncidentKind::UnsettledBehindProxy, problem };
     // A core that has stopped has no status.
     _ = device.sessions.server.core.connection().send(Lane::Control, incident).await;

@@ -61,8 +61,8 @@ pub(super) struct PacketStream {
     is_accepted: bool,
     /// Whether a write failed because the client closed its socket. Its remaining input is still processed.
     is_write_closed: bool,
-    /// Whether the socket is a proxy's, whose close says nothing about what the client has read.
-    is_proxied: bool,
+    /// Whether the socket is a proxy's, and its close is no evidence of what the client has read.
+    pub(super) hides_failures: bool,
 }
 
 impl PacketStream {
@@ -70,7 +70,7 @@ impl PacketStream {
         Self {
             pipe,
             framing: None,
-            is_proxied: false,
+            hides_failures: false,
             codec: Codec::Unknown,
             input: BytesMut::new(),
             output: BytesMut::new(),
@@ -85,8 +85,8 @@ impl PacketStream {
         }
     }
 
-    pub(super) fn over_websocket(self, is_proxied: bool) -> Self {
-        Self { is_proxied, framing: Some(Box::default()), ..self }
+    pub(super) fn over_websocket(self, hides_failures: bool) -> Self {
+        Self { hides_failures, framing: Some(Box::default()), ..self }
     }
 
     pub(super) fn is_v5(&self) -> bool {
@@ -147,7 +147,7 @@ impl PacketStream {
     /// read.
     pub(super) fn peer_read_all_output(&self, failure: &Failure) -> bool {
         matches!(failure, Failure::Closed)
-            && !self.is_proxied
+            && !self.hides_failures
             && !self.is_write_closed
             && !self.has_close_frame()
             && self.pipe.peer_read_all_output()

@@ -87,7 +87,7 @@ fn delayed_clean_session_keeps_a_later_one_on_another_listener() {
 }
 
 #[test]
-fn close_by_a_proxy_is_no_failed_delivery() {
+fn close_by_a_proxy_is_no_failed_delivery_but_is_named() {
     let service = start("[devices]\ndeliveries_max = 2\n");
     drop(Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce));
     send(&service, "DEV1", &["order"]);
@@ -102,4 +102,5 @@ fn close_by_a_proxy_is_no_failed_delivery() {
             input.extend(byte);
         }
     }
+    service.wait_until_problem("again and again through a proxy");
 }

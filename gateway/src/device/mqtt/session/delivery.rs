@@ -16,6 +16,7 @@ use crate::clock;
 use crate::core::{DownloadSource, IncidentKind, RefusedAction, SessionCommand, Stopped};
 use crate::device::core_connection::{CoreConnection, Failure};
 use crate::device::download::{DownloadError, Opened};
+use crate::device::http::blocking_problem;
 use crate::device::metadata::CONTENT_TYPE;
 use crate::device::mqtt::hold::DeliveryHold;
 use crate::device::mqtt::reason::{self, MqttError};
@@ -47,6 +48,11 @@ impl Session<'_> {
             self.in_flight.record_sent(slot.packet, 0, head.deliveries, clock::instant());
             self.restart_selection();
             return self.complete_delivery(slot.packet, Some(frame::Refusal::Released));
+        }
+        if wire.hides_failures
+            && let Some(problem) = blocking_problem(self.topics.id, head)
+        {
+            self.incidents.push((IncidentKind::UnsettledBehindProxy, problem));
         }
         let payload = form.payload(&message);
         if !head.resent {
