@@ -15,7 +15,7 @@ import org.sqlite.SQLiteConnection;
 final class DriverHooks extends ProgressHandler implements SQLiteCommitListener {
     /** The number of SQLite's instructions in COMMIT, so that each such statement calls {@link #progress}. */
     private static final int STEPS_PER_CALL = 3;
-    /** Inspecting each caller would make a long query far slower. Beyond this, only the last error shows a commit. */
+    /** Inspecting each caller would make a long query far slower. Beyond this, only its error shows a commit. */
     private static final int TRACED_CALLS_MAX = 1_000;
 
     private final SQLiteConnection connection;
@@ -43,8 +43,6 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
 
     /** Also clears the driver's auto-commit flag. With it, commit and rollback would fail before they reach any hook. */
     void watch(boolean enforcesForeignKeys) throws SQLException {
-        // This clears the connection's last error.
-        connection.prepareStatement("SELECT 1").close();
         ProgressHandler.setHandler(connection, STEPS_PER_CALL, this);
         connection.getConnectionConfig().setAutoCommit(false);
         isWatching = true;
@@ -55,25 +53,16 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
     }
 
     void unwatch() throws SQLException {
-        try {
-            checkLastError();
-        } finally {
-            isWatching = false;
-            connection.getConnectionConfig().setAutoCommit(true);
-            ProgressHandler.clearHandler(connection);
-        }
+        isWatching = false;
+        connection.getConnectionConfig().setAutoCommit(true);
+        ProgressHandler.clearHandler(connection);
     }
 
-    /** Notes if the connection's last error is that of BEGIN or a blocked COMMIT. */
-    void checkLastError() throws SQLException {
-        if (!isWatching) {
-            return;
-        }
-        try {
-            connection.getDatabase().throwex(0);
-        } catch (SQLException error) {
-            // A statement that violates one of the application's keys resets the number of changed rows.
-            boolean isBlockedCommit = JdbcGuard.isViolation(error) && (!isEnforced || hasChangedRows());
+    /** Notes an error that is being created, if it is that of BEGIN or a blocked COMMIT on this connection. */
+    void onError(SQLException error) {
+        // The driver creates a connection's errors while it holds this lock.
+        if (Thread.holdsLock(connection.getDatabase())) {
+            boolean isBlockedCommit = JdbcGuard.isViolation(error) && (!isEnforced || isInCommit() || hasChangedRows());
             hasRefused |= isBlockedCommit || JdbcGuard.isNestedBegin(error);
         }
     }
@@ -105,9 +94,12 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         return hasEnded || hasRefused ? 1 : 0;
     }
 
-    private boolean hasChangedRows() throws SQLException {
+    /** A statement that violates one of the application's keys resets the number of changed rows, and COMMIT does not. */
+    private boolean hasChangedRows() {
         try (Statement statement = connection.createStatement(); ResultSet row = statement.executeQuery("SELECT changes()")) {
             return row.next() && row.getLong(1) > 0;
+        } catch (SQLException e) {
+            return false;
         }
     }
 

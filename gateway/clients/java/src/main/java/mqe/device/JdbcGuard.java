@@ -6,7 +6,7 @@ import java.util.logging.Level;
 import java.util.regex.Pattern;
 
 /** Keeps the application's code from committing on a JDBC connection during one transaction. */
-final class JdbcGuard {
+final class JdbcGuard implements SqlErrorListeners.Listener {
     private static final Pattern CONTROL_SQL =
             Pattern.compile("(?i)\\s*(BEGIN|COMMIT|END|ROLLBACK)(\\s+(DEFERRED|IMMEDIATE|EXCLUSIVE))?(\\s+TRANSACTION)?[\\s;]*");
 
@@ -14,6 +14,7 @@ final class JdbcGuard {
     private final CommitBlocker blocker;
     /** Null if the driver has none. */
     private final DriverHooks hooks;
+    private final Thread owner = Thread.currentThread();
     /** The error with which SQLite rolled the transaction back, or null. */
     private StorageException abort;
     /** Whether the application has attempted to end the transaction. It may have caught the error. */
@@ -21,6 +22,8 @@ final class JdbcGuard {
     private boolean isBlocking;
     /** Whether the state of the hooks is that of this transaction. */
     private boolean isEntered;
+    /** Whether the guard's own BEGIN is running. */
+    private boolean isProbing;
 
     /** Prepares the connection, before the transaction begins. */
     JdbcGuard(JdbcStorage storage, Connection connection, DriverHooks hooks) throws StorageException {
@@ -88,10 +91,12 @@ final class JdbcGuard {
         }
         isEntered = true;
         storage.setGuard(this);
+        SqlErrorListeners.add(this);
     }
 
     /** Ends the application's code. It does not throw, because that would hide the application's exception. */
     void leave() {
+        SqlErrorListeners.remove(this);
         storage.setGuard(null);
         try {
             if (hooks != null) {
@@ -99,6 +104,15 @@ final class JdbcGuard {
             }
         } catch (SQLException e) {
             Link.LOG.log(Level.WARNING, "cannot restore the connection", e);
+        }
+    }
+
+    @Override
+    public void onError(SQLException error) {
+        if (hooks != null) {
+            hooks.onError(error);
+        } else if (Thread.currentThread() == owner && !isProbing) {
+            hasRefused |= isNestedBegin(error) || (!blocker.isEnforced && isViolation(error));
         }
     }
 
@@ -163,15 +177,7 @@ final class JdbcGuard {
     }
 
     private boolean hasRefused() {
-        if (hooks != null && isEntered) {
-            try {
-                hooks.checkLastError();
-            } catch (SQLException e) {
-                Link.LOG.log(Level.FINE, "cannot read the connection's last error", e);
-            }
-            hasRefused |= hooks.hasRefused();
-        }
-        return hasRefused;
+        return hasRefused || (hooks != null && isEntered && hooks.hasRefused());
     }
 
     /** Returns whether the hooks have stopped a statement that had no error of its own. */
@@ -184,11 +190,14 @@ final class JdbcGuard {
         if (hooks != null) {
             return hooks.hasEnded();
         }
+        isProbing = true;
         try {
             storage.run("BEGIN");
             return true;
         } catch (SQLException e) {
             return false;
+        } finally {
+            isProbing = false;
         }
     }
 

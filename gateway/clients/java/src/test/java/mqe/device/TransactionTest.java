@@ -4,6 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.PrintWriter;
+import java.io.StringWriter;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.DriverManager;
@@ -14,8 +16,10 @@ import java.sql.Savepoint;
 import java.sql.Statement;
 import java.util.Arrays;
 import java.util.Collections;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -131,6 +135,70 @@ class TransactionTest extends Fixture {
             assertThrows(SQLException.class, connection::commit);
         });
         expectRecovery();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"ON", "OFF"})
+    void hiddenErrorIsNoticedAlthoughTheHandlerGoesOn(String foreignKeys) throws Exception {
+        storage.execute("PRAGMA foreign_keys = " + foreignKeys);
+        Executable[] attempts = {
+            () -> sql("BEGIN"), () -> sql("COMMIT"), connection::commit, () -> connection.createStatement().executeUpdate("BEGIN"),
+            () -> connection.prepareStatement("/* comment */ BEGIN EXCLUSIVE").executeUpdate(),
+            () -> CompletableFuture.supplyAsync(() -> assertThrows(SQLException.class, () -> sql("BEGIN"))).get(),
+        };
+        for (Executable attempt : attempts) {
+            expectMisuse((message, transaction) -> {
+                sql("WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 5000) INSERT INTO ledger SELECT i FROM n");
+                try {
+                    attempt.execute();
+                } catch (Throwable hidden) {
+                    Link.LOG.fine("the handler goes on");
+                }
+                sql("INSERT INTO ledger VALUES ('error')");
+            });
+        }
+        expectRecovery();
+    }
+
+    @Test
+    void hiddenErrorIsNoticedWithADriverWithoutHooks() throws Exception {
+        Object plain = Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {Connection.class},
+                (proxy, method, values) -> method.getName().equals("isWrapperFor") ? false : method.invoke(connection, values));
+        storage = new JdbcStorage((Connection) plain);
+        device = Device.open(options(gateway.url()), storage);
+        for (String attempt : new String[] {"BEGIN", "COMMIT"}) {
+            expectMisuse((message, transaction) -> {
+                assertThrows(SQLException.class, () -> sql(attempt));
+                record(message, transaction);
+            });
+        }
+        expectRecovery();
+        send("the guard's own BEGIN is no misuse");
+    }
+
+    @Test
+    void applicationsLogWriterStillGetsEverything() throws Exception {
+        StringWriter log = new StringWriter();
+        DriverManager.setLogWriter(new PrintWriter(log));
+        try {
+            expectMisuse((message, transaction) -> assertThrows(SQLException.class, () -> sql("BEGIN")));
+            DriverManager.println("a driver's line");
+        } finally {
+            DriverManager.setLogWriter(null);
+        }
+        assertTrue(log.toString().contains("within a transaction") && log.toString().contains("a driver's line"));
+    }
+
+    @Test
+    void hiddenErrorOfAnotherConnectionIsNoMisuse() throws Exception {
+        try (Connection other = DriverManager.getConnection("jdbc:sqlite::memory:"); Statement statement = other.createStatement()) {
+            statement.execute("BEGIN");
+            device.transaction(transaction -> {
+                assertThrows(SQLException.class, () -> statement.execute("BEGIN"));
+                sql("INSERT INTO ledger VALUES ('a')");
+            });
+        }
+        assertItems(ledger(), "a");
     }
 
     @ParameterizedTest

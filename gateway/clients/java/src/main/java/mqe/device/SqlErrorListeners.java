@@ -1,0 +1,70 @@
+package mqe.device;
+
+import java.io.PrintWriter;
+import java.io.Writer;
+import java.sql.DriverManager;
+import java.sql.SQLException;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.logging.Level;
+
+/**
+ * Tells listeners of each SQLException as it is created, also of one that the application will catch.
+ *
+ * <p>The exception's constructor prints it to JDBC's log writer, which is the only such hook. This writer passes everything on to the
+ * one that it replaces. It is never removed, because that constructor reads it twice, and would fail if it became null in between.
+ */
+final class SqlErrorListeners extends PrintWriter {
+    private static final List<Listener> LISTENERS = new CopyOnWriteArrayList<>();
+
+    private final boolean hasNext;
+
+    interface Listener {
+        /** Runs on the failing thread, before the exception is thrown. */
+        void onError(SQLException error);
+    }
+
+    private SqlErrorListeners(PrintWriter next) {
+        super(next == null ? new Discard() : next);
+        hasNext = next != null;
+    }
+
+    static synchronized void add(Listener listener) {
+        PrintWriter current = DriverManager.getLogWriter();
+        try {
+            if (!(current instanceof SqlErrorListeners)) {
+                DriverManager.setLogWriter(new SqlErrorListeners(current));
+            }
+        } catch (SecurityException e) {
+            Link.LOG.log(Level.FINE, "cannot set JDBC's log writer", e);
+        }
+        LISTENERS.add(listener);
+    }
+
+    static void remove(Listener listener) {
+        LISTENERS.remove(listener);
+    }
+
+    @Override
+    public void println(Object line) {
+        if (hasNext) {
+            super.println(line);
+        }
+        if (line instanceof SQLException) {
+            for (Listener listener : LISTENERS) {
+                listener.onError((SQLException) line);
+            }
+        }
+    }
+
+    private static final class Discard extends Writer {
+        @Override
+        public void write(char[] text, int offset, int length) { }
+
+        @Override
+        public void flush() { }
+
+        @Override
+        public void close() { }
+    }
+}
