@@ -4,6 +4,7 @@
 //! Each iteration handles an event, collects the state machine's actions, and stores all resulting records in
 //! one write. It then notifies the state machine and the callers, and sends the output.
 
+mod crashes;
 mod downloads;
 mod full_disk;
 #[cfg(test)]
@@ -108,6 +109,8 @@ pub(super) struct Driver<S> {
     /// Whether the state machine must be recreated from the store, because undecided messages were lost with
     /// their connection. The new one has never seen them, as after a crash.
     needs_reset: bool,
+    /// Whether this connection has left a decision to the application, or has loaded a download.
+    is_at_risk: bool,
     /// Whether `options.token` has changed since the latest connection was made.
     has_new_token: bool,
     /// The number of stored messages delivered to the application since the device was opened.
@@ -185,6 +188,7 @@ impl<S: DeviceStore> Driver<S> {
             pending: PendingWrite::default(),
             undecided: BTreeMap::new(),
             needs_reset: false,
+            is_at_risk: false,
             has_new_token: false,
             delivered_count,
             drained: false,
@@ -292,12 +296,6 @@ impl<S: DeviceStore> Driver<S> {
         }
     }
 
-    /// Returns whether an unconfirmed message may have ended the device's previous run. Only the application's decision or the
-    /// loading of a download can fail on one, and a later connection of this run follows a broken link.
-    fn may_have_crashed_on_message(&self) -> bool {
-        self.status.sessions == 0 && (self.options.intake != ReceiveMode::Store || self.downloads.has_idle())
-    }
-
     /// Handles a lost connection, and schedules a reconnect after a delay.
     fn on_disconnect(&mut self, trouble: String, retry_after: Option<Duration>) {
         if matches!(self.link, Link::Up(_) | Link::Relayed(..)) {
@@ -307,6 +305,7 @@ impl<S: DeviceStore> Driver<S> {
         self.protocol.disconnected();
         self.output.clear();
         self.downloads.interrupt();
+        self.is_at_risk = false;
         for uid in std::mem::take(&mut self.undecided).into_keys() {
             self.downloads.keep_for_redelivery(uid);
             self.needs_reset = true;
@@ -406,6 +405,7 @@ impl<S: DeviceStore> Driver<S> {
             if self.can_request() {
                 self.protocol.ask(now());
             }
+            self.store_risk().await?;
             let pending = std::mem::take(&mut self.pending);
             let is_idle = pending.entries.is_empty();
             if pending.has_only_new_puts() && !is_idle {
@@ -530,6 +530,7 @@ impl<S: DeviceStore> Driver<S> {
         let received = Received { uid, deliveries, again: false, message };
         self.pending.deliveries.push(Delivery { received, file });
         if self.options.intake == ReceiveMode::Ask {
+            self.is_at_risk = true;
             self.undecided.insert(uid, (head, envelope, payload));
         } else {
             self.stage_message(head, envelope, payload);

@@ -12,9 +12,10 @@ use mqe::{DeviceMessage, Sequence, Uid};
 use tokio::sync::oneshot;
 
 use crate::driver::Command;
+use crate::storage::reserved_uid;
 use crate::{Device, DeviceError, Entry, NewPut};
 
-/// The store identity of a reserved uid is this and a sequence number. That of a gateway is random.
+/// The store identity of a reserved uid is this and a sequence number.
 const RESERVED: &[u8; 8] = b"refused:";
 
 /// A put that the gateway has refused permanently. See [`Device::refused`].
@@ -103,8 +104,7 @@ impl RefusedPuts {
 }
 
 fn uid_of(sequence: Sequence) -> Uid {
-    let text = format!("{}{:016x}-1-1", hex::encode(RESERVED), sequence.0);
-    Uid::from_text(&text).unwrap_or_else(|| unreachable!("{text} is a uid"))
+    reserved_uid(RESERVED, sequence.0)
 }
 
 fn sequence_of(uid: &Uid) -> Option<Sequence> {

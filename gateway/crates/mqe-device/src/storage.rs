@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use mqe::Uid;
@@ -14,6 +15,9 @@ use super::refused::RefusedPuts;
 /// the record's payload holds the real envelope. No valid envelope starts like this, so a release that does not know
 /// references never mistakes one for a message.
 pub(super) const FILE_REFERENCE: &[u8] = b"\xFF\xFFfile:";
+
+/// [`Entry`] can gain no variant, so the delivery count of this uid stores [`StoreContent::is_safe`]. Older releases ignore it.
+static SAFETY_UID: LazyLock<Uid> = LazyLock::new(|| reserved_uid(b"is-safe:", 0));
 
 /// A change to a device's stored state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +54,8 @@ pub struct StoreContent {
     positions: HashMap<Uid, u64>,
     next_position: u64,
     pub(super) refused: RefusedPuts,
+    /// Whether no message can have made the latest run fail.
+    pub(super) is_safe: bool,
 }
 
 impl StoreContent {
@@ -75,6 +81,7 @@ impl StoreContent {
                     self.next_position += 1;
                 }
             }
+            Entry::Deliveries(uid, flag) if *uid == *SAFETY_UID => self.is_safe = *flag != 0,
             Entry::Deliveries(uid, deliveries) => {
                 if let Some(stored) =
                     self.positions.get(uid).and_then(|position| self.unused.get_mut(position))
@@ -105,6 +112,10 @@ impl StoreContent {
         self.positions.contains_key(&uid)
     }
 
+    pub(super) fn safety_entry(is_safe: bool) -> Entry {
+        Entry::Deliveries(*SAFETY_UID, is_safe.into())
+    }
+
     /// Returns entries that rebuild the same content, apart from internal positions.
     pub fn snapshot(&self) -> Vec<Entry> {
         let is_unused_message = |record: &DeviceRecord| match record {
@@ -112,6 +123,7 @@ impl StoreContent {
             _ => false,
         };
         let mut entries = Vec::from_iter(self.refused.snapshot());
+        entries.extend(self.is_safe.then(|| Self::safety_entry(true)));
         let mut settled = Vec::new();
         for stored in self.unused.values() {
             let StoredMessage { uid, deliveries, envelope, payload } = stored.clone();
@@ -128,6 +140,12 @@ impl StoreContent {
         }
         entries
     }
+}
+
+/// Returns a uid that no message has, because a gateway's store identity is random.
+pub(super) fn reserved_uid(kind: &[u8; 8], number: u64) -> Uid {
+    let text = format!("{}{number:016x}-1-1", hex::encode(kind));
+    Uid::from_text(&text).unwrap_or_else(|| unreachable!("{text} is a uid"))
 }
 
 /// A device's durable store. It has one owner at a time.

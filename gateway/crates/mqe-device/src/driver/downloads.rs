@@ -227,12 +227,15 @@ impl<S: DeviceStore> Driver<S> {
 
     /// Verifies a download that has all its bytes, and delivers, restarts or rejects it.
     async fn finish_if_complete(&mut self, index: usize) -> Result<(), StateError> {
-        let downloads = &mut self.downloads;
-        downloads.publish_progress();
-        let active = &mut downloads.active[index];
-        if active.received < active.length {
+        self.downloads.publish_progress();
+        if self.downloads.active[index].received < self.downloads.active[index].length {
             return Ok(());
         }
+        self.is_at_risk = true;
+        self.store_risk().await?;
+
+        let downloads = &mut self.downloads;
+        let active = &mut downloads.active[index];
         let uid = active.head.uid;
         let name = active.name;
         let Some(payload) = downloads.store.verify(name, downloads.options.as_files).await? else {

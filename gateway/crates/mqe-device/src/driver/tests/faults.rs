@@ -210,6 +210,43 @@ async fn only_a_device_that_cannot_have_crashed_on_a_message_clears_its_failures
 }
 
 #[tokio::test]
+async fn next_run_knows_whether_a_message_can_have_ended_the_last() {
+    for intake in [ReceiveMode::Ask, ReceiveMode::Store] {
+        let gateway = Gateway::start().await;
+        let options = DeviceOptions { intake, ..gateway.options() };
+        let message = Message::new(1, 50_000);
+        let mut device = open(&options, AS_FILES).await;
+        let mut connection = gateway.accept().await;
+        connection.offer(&message).await;
+        connection.serve(&message, 0, 1_000).await;
+        wait_for_progress(&device, 1_000).await;
+        stop(device).await;
+
+        // Each run makes one connection, on which nothing arrives.
+        for is_known in [intake == ReceiveMode::Ask, true] {
+            device = open(&options, AS_FILES).await;
+            connection = gateway.accept().await;
+            assert_eq!(connection.hello.get("clear_failures").is_some(), is_known, "{intake:?}");
+            connection.expect_get().await;
+            assert!(device.until(DEADLINE, |status| status.ready).await.unwrap());
+            stop(device).await;
+        }
+        let StateLocation::Memory(disk) = &options.place else { panic!("expected a store in memory") };
+        let mut compacted = StoreContent::default();
+        disk.open().content().snapshot().iter().for_each(|entry| compacted.apply(entry));
+        assert!(compacted.is_safe);
+
+        device = open(&options, AS_FILES).await;
+        connection = gateway.accept().await;
+        connection.offer(&message).await;
+        connection.serve(&message, 1_000, 50_000).await;
+        device.receive(DEADLINE).await.unwrap().unwrap();
+        device.crash().await;
+        assert!(!disk.open().content().is_safe, "{intake:?}");
+    }
+}
+
+#[tokio::test]
 async fn next_connection_has_the_new_token() {
     let gateway = Gateway::start().await;
     let device = Device::open(DeviceOptions { token: "old".into(), ..gateway.options() }).await.unwrap();
