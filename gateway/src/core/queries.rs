@@ -50,6 +50,11 @@ impl Core {
         self.stores.area.device(name).is_some_and(|device| device.in_doubt > 0)
     }
 
+    /// Returns whether a device has a message that is suspected of being poison.
+    pub(crate) fn has_suspect(&self, name: &DeviceName) -> bool {
+        self.stores.area.first_suspect(name).is_some()
+    }
+
     /// Returns a page with at most one member of a group, or `None` if there is no such group.
     pub(crate) fn next_member(
         &self,

@@ -94,14 +94,9 @@ pub(super) async fn serve(
         if let Some((pipe, origin, pending_login)) =
             handshake::accept(&server, conn, accepted, listener, Bytes::new()).await
         {
-            run_connection(
-                &server,
-                &core,
-                PacketStream::new(pipe, server.write_stall),
-                origin,
-                pending_login,
-            )
-            .await;
+            let mut wire = PacketStream::new(pipe, server.write_stall);
+            wire.is_proxied = origin.listener.behind_proxy;
+            run_connection(&server, &core, wire, origin, pending_login).await;
         }
     }
     .instrument(span)
@@ -137,8 +132,8 @@ async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: ClientOri
         telemetry::device_connection(conn, origin.address),
         server.traffic.pending_logins.register(conn, false),
     );
-    let wire = PacketStream::new(pipe, server.write_stall)
-        .over_websocket(is_proxied && !server.counts_proxied_deliveries);
+    let mut wire = PacketStream::new(pipe, server.write_stall).over_websocket();
+    wire.is_proxied = is_proxied && !server.counts_proxied_deliveries;
     run_connection(&server, &core, wire, origin, pending_login).instrument(span).await;
 }
 
@@ -341,7 +336,14 @@ async fn accept<'a>(
     // A client cannot read a part of a TLS record or WebSocket frame, so on a slow link it would get a shared
     // CONNACK too late.
     let with_window = joined.has_waiting && wire.is_plain_tcp();
+    let repeats_release = joined.slots.iter().any(|(slot, _)| slot.received);
     let mut session = Box::new(Session::new(core_conn, topics, joined, &connect, wire));
+    if repeats_release
+        && wire.is_proxied
+        && core_conn.core.query(move |core| core.has_suspect(&id.name())).await?
+    {
+        wire.request_receipt();
+    }
     session.start(core_conn, wire, after_durable, with_window).await?;
     Ok(session)
 }

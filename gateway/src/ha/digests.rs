@@ -9,7 +9,8 @@ use sha2::{Digest, Sha256};
 use crate::settings::{Config, section_values};
 
 /// The keys that version 0.1.14 lacks, with the values at which a node behaves as that version does.
-const NEWER_DEFAULTS: [(&str, &str); 6] = [
+const NEWER_DEFAULTS: [(&str, &str); 7] = [
+    ("behind_proxy", "false"),
     ("convert_text", "true"),
     ("count_proxied_deliveries", "false"),
     ("on_leave", "keep"),

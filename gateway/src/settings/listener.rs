@@ -46,6 +46,8 @@ section! {
         identity: IdentitySource = IdentitySource::ClientId;
         /// The addresses whose connections start with a PROXY header.
         proxies: Vec<IpNet> = Vec::new();
+        /// Whether clients connect through a proxy, whose close is no evidence of a failed delivery.
+        behind_proxy: bool = false;
     }
 }
 
@@ -114,8 +116,8 @@ impl Config {
         }
         let own = [
             listener_of!(devices, Native),
-            listener_of!(mqtt, Mqtt, identity, proxies),
-            listener_of!(http, Http, identity, proxies),
+            listener_of!(mqtt, Mqtt, identity, proxies, behind_proxy),
+            listener_of!(http, Http, identity, proxies, behind_proxy),
         ];
         let shared = self.sharding.proxies.clone();
         let with_proxies =
@@ -160,6 +162,10 @@ impl Config {
             format!("listener {name:?} needs an address, such as listen = \"0.0.0.0:8883\"")
         } else if *protocol == DeviceProtocol::Native && *identity != IdentitySource::ClientId {
             format!("listener {name:?}: identity applies only to MQTT clients")
+        } else if *protocol == DeviceProtocol::Native && listener.behind_proxy {
+            format!(
+                "listener {name:?}: behind_proxy applies only to MQTT and HTTP; native devices send clear_failures"
+            )
         } else {
             return None;
         })

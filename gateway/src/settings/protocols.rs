@@ -31,6 +31,8 @@ section! {
         identity: IdentitySource = IdentitySource::ClientId;
         /// The addresses whose connections start with a PROXY header.
         proxies: Vec<IpNet> = Vec::new();
+        /// Whether clients connect through a proxy, whose close is no evidence of a failed delivery.
+        behind_proxy: bool = false;
         /// Seconds after which a client that acknowledges none of its messages is disconnected.
         ack_seconds_max: u32 = 60, in 1..=86_400;
     }
@@ -53,6 +55,8 @@ section! {
         identity: IdentitySource = IdentitySource::ClientId;
         /// The addresses whose connections start with a PROXY header.
         proxies: Vec<IpNet> = Vec::new();
+        /// Whether clients connect through a proxy, whose close is no evidence of a failed delivery.
+        behind_proxy: bool = false;
         /// Origins of the web pages that may connect.
         origins: Vec<String> = Vec::new();
         /// Whether the W3C trace headers of a put become message properties.

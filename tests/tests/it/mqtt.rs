@@ -7,6 +7,7 @@ mod deliveries;
 mod firmware;
 mod libraries;
 mod logins;
+mod proxies;
 mod publications;
 mod records;
 mod subscriptions;

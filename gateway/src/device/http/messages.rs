@@ -109,11 +109,12 @@ pub(super) async fn next(
         };
 
         let fits = fit_headers(&headers, response.headers_mut());
-        if device.is_proxied
+        // A proxy that does not show itself refuses long headers too.
+        if (device.is_proxied || !fits)
             && !request.is_resumption()
             && let Some(problem) = blocking_problem(device.id, &head)
         {
-            if !fits {
+            if device.is_proxied && !fits {
                 drop(response);
                 reject_long_headers(&device, head.uid).await?;
                 continue;

@@ -5,8 +5,9 @@ use mqe::DeviceId;
 use mqe::frame::MessageHead;
 
 use super::headers::{TRACE_CONTEXT, prefers};
+use crate::settings::DeviceListener;
 
-/// The headers by which a proxy shows itself. nginx adds none by default, but speaks HTTP/1.0.
+/// The headers by which a proxy shows itself. nginx adds none by default, but speaks HTTP/1.0 before version 1.29.7.
 const PROXY_HEADERS: [&str; 4] = ["via", "forwarded", "x-forwarded-for", "x-real-ip"];
 /// The number of deliveries through a proxy from which a message evidently blocks its device.
 const BLOCKING_DELIVERIES: u8 = 7;
@@ -18,8 +19,10 @@ const CONTENT_TYPE_BYTES_MAX: usize = 255;
 const SEPARATE_PROPERTIES: &str = "mq-separate-properties";
 
 /// Returns whether a request has passed a proxy. That reads each response to its end, whatever happens to the device's link.
-pub(super) fn is_proxied(version: Version, headers: &HeaderMap) -> bool {
-    version == Version::HTTP_10 || PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name))
+pub(super) fn is_proxied(listener: &DeviceListener, version: Version, headers: &HeaderMap) -> bool {
+    listener.behind_proxy
+        || version == Version::HTTP_10
+        || PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name))
 }
 
 /// Returns a problem for `status` if a message blocks a device behind a proxy, where the delivery limit cannot tell a failing
@@ -27,8 +30,8 @@ pub(super) fn is_proxied(version: Version, headers: &HeaderMap) -> bool {
 pub(in crate::device) fn blocking_problem(id: DeviceId, head: &MessageHead) -> Option<String> {
     (head.deliveries >= BLOCKING_DELIVERIES).then(|| {
         format!(
-            "device {id} gets message {} again and again through a proxy without settling it, and later ones wait; \
-             see `mqe-gateway devices show {id}`",
+            "device {id} gets message {} again and again without settling it, and later ones wait; a proxy hides \
+             whether its program or its link fails; see `mqe-gateway devices show {id}`",
             head.uid.id
         )
     })

@@ -162,7 +162,7 @@ impl FromRequestParts<Arc<Sessions>> for Device {
             return Err(unavailable().into());
         };
         connection.logged_in.cancel();
-        let is_proxied = proxies::is_proxied(parts.version, &parts.headers);
+        let is_proxied = proxies::is_proxied(&connection.origin.listener, parts.version, &parts.headers);
         let infers_failures = !prefers(&parts.headers, REPORTED_FAILURES)
             && (!is_proxied || sessions.server.counts_proxied_deliveries);
         let sessions = Arc::clone(sessions);
@@ -459,7 +459,7 @@ async fn upgrade(
     if !is_for_mqtt(&request) {
         return Err(Problem::new(StatusCode::NOT_FOUND, "no such route; see /v1/openapi.json"));
     }
-    let is_proxied = proxies::is_proxied(request.version(), request.headers());
+    let is_proxied = proxies::is_proxied(&connection.origin.listener, request.version(), request.headers());
     mqtt::upgrade(Arc::clone(&sessions.server), connection.origin, request, is_proxied)
         .map_err(Problem::malformed)
 }

@@ -14,7 +14,7 @@ const BYTES_PER_SECOND_MIN: u32 = 1024;
 const HALVINGS_MAX: u8 = 5;
 /// From this delivery count on, a silent client is disconnected only by the keep-alive timeout. Only other
 /// traffic from the client then proves that it is ignoring the message.
-const SUSPECT_DELIVERIES: u8 = 3;
+pub(super) const SUSPECT_DELIVERIES: u8 = 3;
 
 struct InFlightMessage {
     slot: InFlightSlot,

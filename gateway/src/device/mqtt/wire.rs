@@ -62,7 +62,7 @@ pub(super) struct PacketStream {
     /// Whether a write failed because the client closed its socket. Its remaining input is still processed.
     is_write_closed: bool,
     /// Whether the socket is a proxy's, and its close is no evidence of what the client has read.
-    pub(super) hides_failures: bool,
+    pub(super) is_proxied: bool,
 }
 
 impl PacketStream {
@@ -70,7 +70,7 @@ impl PacketStream {
         Self {
             pipe,
             framing: None,
-            hides_failures: false,
+            is_proxied: false,
             codec: Codec::Unknown,
             input: BytesMut::new(),
             output: BytesMut::new(),
@@ -85,8 +85,8 @@ impl PacketStream {
         }
     }
 
-    pub(super) fn over_websocket(self, hides_failures: bool) -> Self {
-        Self { hides_failures, framing: Some(Box::default()), ..self }
+    pub(super) fn over_websocket(self) -> Self {
+        Self { framing: Some(Box::default()), ..self }
     }
 
     pub(super) fn is_v5(&self) -> bool {
@@ -146,20 +146,32 @@ impl PacketStream {
     /// Returns whether the client had read everything when it closed the connection. Call it after a failed
     /// read.
     pub(super) fn peer_read_all_output(&self, failure: &Failure) -> bool {
-        matches!(failure, Failure::Closed)
-            && !self.hides_failures
-            && !self.is_write_closed
-            && !self.has_close_frame()
-            && self.pipe.peer_read_all_output()
+        matches!(failure, Failure::Closed) && !self.has_close_frame() && self.has_output_arrived()
     }
 
     /// Returns whether a client that has announced its departure has read everything. Waits briefly for it to close
     /// its socket, because only a reset reveals unread output.
     pub(super) async fn departing_peer_read_all_output(&mut self) -> bool {
         let end = tokio::time::timeout(RESET_TIME_MAX, self.read()).await;
-        !matches!(end, Ok(Err(Failure::Socket(_))))
-            && !self.is_write_closed
-            && self.pipe.peer_read_all_output()
+        !matches!(end, Ok(Err(Failure::Socket(_)))) && self.has_output_arrived()
+    }
+
+    fn has_output_arrived(&self) -> bool {
+        let has_receipt = self.framing.as_ref().is_some_and(|framing| framing.has_receipt());
+        (has_receipt || !self.is_proxied) && !self.is_write_closed && self.pipe.peer_read_all_output()
+    }
+
+    /// Asks a WebSocket client behind a proxy to confirm the delivery that was just added. It skips half of them at random,
+    /// because Paho for Java disconnects at a ping, and would otherwise never get the message.
+    pub(super) fn request_receipt(&mut self) {
+        let mut coin = [0];
+        if self.is_proxied
+            && let Some(framing) = &mut self.framing
+            && crate::system::random(&mut coin).is_ok()
+            && coin[0].is_multiple_of(2)
+        {
+            framing.request_receipt(self.output.len());
+        }
     }
 
     /// Returns the number of written bytes that have not reached the client, or `None` if there are none.
@@ -273,6 +285,11 @@ impl PacketStream {
     /// Adds a packet to the output. Returns false if it is too large for the client, even without its reason
     /// string.
     pub(super) fn send(&mut self, mut packet: Packet) -> bool {
+        if let Some(framing) = &mut self.framing
+            && matches!(packet, Packet::Publish(_) | Packet::PublishRelease(_))
+        {
+            framing.begin_delivery();
+        }
         if let Some((first_byte, id)) = short_form(&packet) {
             let [high, low] = id.get().to_be_bytes();
             self.output.extend_from_slice(&[first_byte, 2, high, low]);

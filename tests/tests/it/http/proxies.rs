@@ -34,19 +34,21 @@ fn every_response_is_marked_as_the_gateways() {
 
 #[test]
 fn only_a_reported_failure_counts_behind_a_proxy() {
-    let service = start("[devices]\ndeliveries_max = 2\n");
-    send(&service, "DEV_1", &["poison", "after"]);
-    let next = || call(&service, "GET messages/next", &[VIA], "");
-    for _ in 0..7 {
-        assert_eq!(next().body, "poison");
+    for (settings, headers) in [("", &[VIA][..]), ("[http]\nbehind_proxy = true\n", &[])] {
+        let service = start(&format!("[devices]\ndeliveries_max = 2\n{settings}"));
+        send(&service, "DEV_1", &["poison", "after"]);
+        let next = || call(&service, "GET messages/next", headers, "");
+        for _ in 0..7 {
+            assert_eq!(next().body, "poison");
+        }
+        service.wait_until_problem("again and again without settling it");
+        for _ in 0..2 {
+            let failed = format!("POST messages/{}/failed", next().header("mq-uid"));
+            assert_eq!(call(&service, &failed, headers, "").status, 204);
+        }
+        assert_eq!(call(&service, "GET messages/next?wait=30", headers, "").body, "after");
+        assert_eq!(dead_letters(&service, 1)[0].0, Reason::BACKOUT_THRESHOLD_REACHED);
     }
-    service.wait_until_problem("again and again through a proxy");
-    for _ in 0..2 {
-        let failed = format!("POST messages/{}/failed", next().header("mq-uid"));
-        assert_eq!(call(&service, &failed, &[VIA], "").status, 204);
-    }
-    assert_eq!(call(&service, "GET messages/next?wait=30", &[VIA], "").body, "after");
-    assert_eq!(dead_letters(&service, 1)[0].0, Reason::BACKOUT_THRESHOLD_REACHED);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use integration_tests::mqtt::{Client, QoS, connect, encode_v3_packet, string};
+use integration_tests::mqtt::{Client, connect, encode_v3_packet, string};
 
 use super::*;
 
@@ -84,23 +84,4 @@ fn delayed_clean_session_keeps_a_later_one_on_another_listener() {
     delayed.read_exact(&mut connack).unwrap();
     assert_eq!(connack, [0x82, 4, 0x20, 2, 0, 3]);
     Client::connect(&service, connect("DEV1", false), true);
-}
-
-#[test]
-fn close_by_a_proxy_is_no_failed_delivery_but_is_named() {
-    let service = start("[devices]\ndeliveries_max = 2\n");
-    drop(Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce));
-    send(&service, "DEV1", &["order"]);
-    let resume = encode_v3_packet(0x10, &[&string("MQTT"), &[4, 0, 0, 0], &string("DEV1")]);
-    for _ in 0..8 {
-        let (_, mut stream) = handshake(&service, "/mqtt", &[MQTT, "X-Forwarded-For: 192.0.2.1"]);
-        stream.get_mut().write_all(&frame(0x82, &resume)).unwrap();
-        let mut input = Vec::new();
-        while !input.ends_with(b"order") {
-            let mut byte = [0];
-            stream.read_exact(&mut byte).unwrap();
-            input.extend(byte);
-        }
-    }
-    service.wait_until_problem("again and again through a proxy");
 }

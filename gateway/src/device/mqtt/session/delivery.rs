@@ -19,6 +19,7 @@ use crate::device::download::{DownloadError, Opened};
 use crate::device::http::blocking_problem;
 use crate::device::metadata::CONTENT_TYPE;
 use crate::device::mqtt::hold::DeliveryHold;
+use crate::device::mqtt::in_flight::SUSPECT_DELIVERIES;
 use crate::device::mqtt::reason::{self, MqttError};
 use crate::device::mqtt::wire::PacketStream;
 use crate::device::mqtt::{notice, publish};
@@ -49,7 +50,7 @@ impl Session<'_> {
             self.restart_selection();
             return self.complete_delivery(slot.packet, Some(frame::Refusal::Released));
         }
-        if wire.hides_failures
+        if wire.is_proxied
             && let Some(problem) = blocking_problem(self.topics.id, head)
         {
             self.incidents.push((IncidentKind::UnsettledBehindProxy, problem));
@@ -100,6 +101,9 @@ impl Session<'_> {
         if !is_sent {
             let cause = "exceeds the client's Maximum Packet Size";
             return self.dead_letter(slot, head, Reason::MSG_TOO_BIG_FOR_Q, cause);
+        }
+        if head.deliveries >= SUSPECT_DELIVERIES {
+            wire.request_receipt();
         }
         if let Some(burst) = self.topics.rules.burst {
             if self.hold.until().is_none() {

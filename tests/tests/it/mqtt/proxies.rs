@@ -1,0 +1,168 @@
+//! The delivery limit of MQTT clients behind nginx, which closes its socket after a broken link as after a crash.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use integration_tests::mqtt::{Client, QoS, encode_v3_packet, string};
+use integration_tests::process::Process;
+use integration_tests::service::{Service, free_address};
+use integration_tests::tools::{self, PYTHON};
+use integration_tests::wait;
+use mq_wire::Reason;
+
+use super::clients::spawn;
+use super::{TIMEOUT, dead_letters, send, start};
+use crate::run_tool;
+
+const LIMIT: &str = "[devices]\ndeliveries_max = 2\n";
+/// Far more deliveries than the limit allows.
+const BREAKS: usize = 16;
+/// Half of a suspect's deliveries ask for a receipt, so this many leave nothing to chance.
+const CRASHES_MAX: usize = 80;
+const BINARY: u8 = 0x82;
+const PING: u8 = 0x89;
+const PONG: u8 = 0x8A;
+const UPGRADE: &str = "GET /mqtt HTTP/1.1\r\nHost: gateway\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+    Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n";
+
+struct Nginx {
+    tcp: SocketAddr,
+    websocket: SocketAddr,
+    _process: Process,
+}
+
+impl Nginx {
+    fn start(service: &Service) -> Self {
+        tools::require_programs(&["nginx"]);
+        let tcp = free_address();
+        let websocket = free_address();
+        let config = format!(
+            "load_module /usr/lib/nginx/modules/ngx_stream_module.so;
+            daemon off; master_process off; pid nginx.pid; events {{}}
+            stream {{ server {{ listen {tcp}; proxy_pass {}; }} }}
+            http {{
+                access_log off; client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp;
+                scgi_temp_path tmp; uwsgi_temp_path tmp;
+                proxy_http_version 1.1;
+                proxy_set_header Upgrade $http_upgrade;
+                proxy_set_header Connection upgrade;
+                proxy_set_header Host $http_host;
+                proxy_set_header X-Forwarded-For $remote_addr;
+                server {{ listen {websocket}; location / {{ proxy_pass http://{}; }} }}
+            }}",
+            service.mqtt(),
+            service.http()
+        );
+        std::fs::write(service.folder().join("nginx.conf"), config).unwrap();
+        let process =
+            spawn(service, "nginx -e stderr -c nginx.conf -p", &[service.folder().to_str().unwrap()]);
+        for address in [tcp, websocket] {
+            wait::until("nginx", TIMEOUT, || TcpStream::connect(address).ok());
+        }
+        Self { tcp, websocket, _process: process }
+    }
+}
+
+fn read_through(stream: &mut TcpStream, end: &[u8]) {
+    let mut input = Vec::new();
+    while !input.ends_with(end) {
+        let mut byte = [0];
+        stream.read_exact(&mut byte).unwrap();
+        input.extend(byte);
+    }
+}
+
+fn frame(first: u8, data: &[u8]) -> Vec<u8> {
+    [&[first, 0x80 | data.len() as u8, 0, 0, 0, 0], data].concat()
+}
+
+/// Resumes the session of DEV1.
+fn resume(proxy: SocketAddr, is_websocket: bool) -> TcpStream {
+    let mut stream = TcpStream::connect(proxy).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_nodelay(true).unwrap();
+    let mut connect = encode_v3_packet(0x10, &[&string("MQTT"), &[4, 0, 0, 0], &string("DEV1")]);
+    if is_websocket {
+        stream.write_all(UPGRADE.as_bytes()).unwrap();
+        read_through(&mut stream, b"\r\n\r\n");
+        connect = frame(BINARY, &connect);
+    }
+    stream.write_all(&connect).unwrap();
+    stream
+}
+
+/// Acts as a client with a stored session, which handles a message of QoS 2 at its PUBREL and crashes there.
+fn crash_at_release(nginx: &Nginx) {
+    let mut stream = resume(nginx.websocket, true);
+    let mut input = Vec::new();
+    loop {
+        let mut head = [0; 2];
+        stream.read_exact(&mut head).unwrap();
+        let mut data = vec![0; head[1].into()];
+        stream.read_exact(&mut data).unwrap();
+        if head[0] == PING {
+            stream.write_all(&frame(PONG, &data)).unwrap();
+            continue;
+        }
+        input.extend(data);
+        match input[..] {
+            [.., high, low, b'b', b'a', b'd'] => {
+                stream.write_all(&frame(BINARY, &[0x50, 2, high, low])).unwrap()
+            }
+            [.., 0x62, 2, _, _] => return,
+            _ => {}
+        }
+    }
+}
+
+/// Runs Paho until it has a message, and returns the text.
+fn receive_with_paho(service: &Service, nginx: &Nginx) -> String {
+    tools::require_python_modules("paho.mqtt");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/interop/python/paho_websocket.py");
+    let paho = spawn(service, PYTHON, &[script, &nginx.websocket.port().to_string(), "DEV1"]);
+    paho.wait(TIMEOUT).stdout.trim().to_owned()
+}
+
+#[suite::tools]
+#[test]
+fn broken_link_is_no_failed_delivery_but_is_named() {
+    for (settings, is_websocket) in [("[mqtt]\nbehind_proxy = true\n", false), ("", true)] {
+        let service = start(&format!("{LIMIT}{settings}"));
+        let nginx = Nginx::start(&service);
+        drop(Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce));
+        send(&service, "DEV1", &["order"]);
+        for _ in 0..BREAKS {
+            let proxy = if is_websocket { nginx.websocket } else { nginx.tcp };
+            read_through(&mut resume(proxy, is_websocket), b"ord");
+        }
+        service.wait_until_problem("again and again without settling it");
+        assert_eq!(receive_with_paho(&service, &nginx), "order");
+    }
+}
+
+#[suite::tools]
+#[test]
+fn message_that_crashes_a_websocket_client_becomes_a_dead_letter() {
+    for settings in ["", "[http]\ncount_proxied_deliveries = true\n"] {
+        let service = start(&format!("{LIMIT}{settings}"));
+        let nginx = Nginx::start(&service);
+        drop(Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce));
+        send(&service, "DEV1", &["poison", "after"]);
+        assert!((0..CRASHES_MAX).any(|_| receive_with_paho(&service, &nginx) == "after"));
+        assert_eq!(dead_letters(&service, 1)[0].0, Reason::BACKOUT_THRESHOLD_REACHED);
+    }
+}
+
+#[suite::tools]
+#[test]
+fn crash_at_a_repeated_release_counts() {
+    let service = start("[devices]\ndeliveries_max = 100\n");
+    let nginx = Nginx::start(&service);
+    drop(Client::connect_and_subscribe(&service, "DEV1", QoS::ExactlyOnce));
+    send(&service, "DEV1", &["bad"]);
+    for _ in 0..CRASHES_MAX {
+        crash_at_release(&nginx);
+    }
+    let details = run_tool(&service, &["devices", "show", "DEV1"]);
+    assert!(details.contains("and has had") && !details.contains("has had 0"), "{details}");
+}
