@@ -33,7 +33,7 @@ from ._inbox import Delivery, Inbox
 from ._link import Backoff, Link
 from ._lock import DatabaseLock
 from ._messages import BINARY, TEXT, Message, Put, check_address, encode, put_headers
-from ._storage_errors import database_outages, is_temporary
+from ._storage_errors import database_outages, describe, is_temporary
 from ._store import State, Store
 
 BACKOFF_FIRST_SECONDS = 0.1
@@ -433,7 +433,7 @@ class Device:
         except (Exception, SystemExit) as error:
             if isinstance(error, Exception) and is_temporary(error):
                 self._hold(delivery)
-                _postpone(self._receiving, "store a message", Unavailable(f"{type(error).__name__}: {error}"))
+                _postpone(self._receiving, "store a message", Unavailable(describe(error)))
                 return False
             if isinstance(error, (TransactionError, StorageError)):
                 # The program is at fault, and not the message.

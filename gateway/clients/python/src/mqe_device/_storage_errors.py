@@ -28,6 +28,14 @@ def is_temporary(error: BaseException | None) -> bool:
     return False
 
 
+def describe(error: Exception) -> str:
+    """Describe a handler's temporary failure. It never ends if the handler waits for the device's own lock."""
+    text = f"{type(error).__name__}: {error}"
+    if "database is locked" in text:
+        text += "; a handler must write through the device's connection, not a second one"
+    return text
+
+
 @contextmanager
 def database_outages() -> Iterator[None]:
     try:

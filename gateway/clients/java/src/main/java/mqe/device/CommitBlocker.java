@@ -1,66 +1,70 @@
 package mqe.device;
 
 import java.sql.Connection;
-import java.sql.PreparedStatement;
 import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.Properties;
+import java.util.UUID;
+import org.sqlite.JDBC;
 
 /**
- * Inserts a row with a violated foreign key, so that every COMMIT fails until {@link #release}.
+ * Makes every COMMIT on a connection of org.xerial:sqlite-jdbc fail until {@link #release}. The driver has no hook that can do so.
  *
- * <p>Where the application does not enforce foreign keys, only that one statement is compiled with them. SQLite applies these pragmas
- * when it compiles them. Running them would also recompile the statement, and abort the application's open queries.
+ * <p>An empty database in memory is attached to the connection, so BEGIN IMMEDIATE includes it. A second connection reads that
+ * database, and COMMIT then finds it locked.
  */
-final class CommitBlocker implements AutoCloseable {
-    /** It is temporary, so that the application's PRAGMA foreign_key_check does not find the row. */
-    static final String TABLE = "CREATE TEMP TABLE IF NOT EXISTS mqe_blockers (id INTEGER PRIMARY KEY,"
-            + " deferred_key REFERENCES mqe_blockers DEFERRABLE INITIALLY DEFERRED, immediate_key REFERENCES mqe_blockers)";
+final class CommitBlocker {
+    private static final String PREFIX = "mqe_blocker_";
+    /** The first tested version of SQLite in which a reader blocks a commit to memory. */
+    private static final int MINOR_VERSION_MIN = 42;
 
-    /** Whether the application enforces foreign keys. Otherwise any violation is this one. */
-    final boolean isEnforced;
-    private final Connection connection;
-    private final PreparedStatement insert;
+    private final JdbcStorage storage;
+    private final String name;
+    private Connection reader;
 
-    /** Prepares the statement. SQLite ignores the pragma foreign_keys once the transaction has begun. */
-    CommitBlocker(Connection connection, boolean isEnforced) throws SQLException {
-        this.connection = connection;
-        this.isEnforced = isEnforced;
-        if (isEnforced) {
-            insert = connection.prepareStatement("INSERT INTO mqe_blockers (deferred_key) VALUES (0)");
-            return;
-        }
-        try {
-            applyPragma("foreign_keys = ON");
-            applyPragma("defer_foreign_keys = ON");
-            insert = connection.prepareStatement("INSERT INTO mqe_blockers (immediate_key) VALUES (0)");
-        } finally {
-            applyPragma("defer_foreign_keys = OFF");
-            applyPragma("foreign_keys = OFF");
-        }
+    private CommitBlocker(JdbcStorage storage, String name) {
+        this.storage = storage;
+        this.name = name;
     }
 
-    void block() throws SQLException {
-        if (!isEnforced) {
-            applyPragma("defer_foreign_keys = ON");
+    /** Returns null if SQLite is too old. The database stays attached, and serves any later storage on the connection too. */
+    static CommitBlocker attach(JdbcStorage storage) throws StorageException, SQLException {
+        String version = (String) storage.query("SELECT sqlite_version()").get(0)[0];
+        if (Integer.parseInt(version.split("\\.")[1]) < MINOR_VERSION_MIN) {
+            return null;
         }
-        insert.executeUpdate();
+        for (Object[] database : storage.query("PRAGMA database_list")) {
+            if (((String) database[1]).startsWith(PREFIX)) {
+                return new CommitBlocker(storage, (String) database[1]);
+            }
+        }
+        CommitBlocker blocker = new CommitBlocker(storage, PREFIX + UUID.randomUUID().toString().replace("-", ""));
+        // Without the empty key, an encrypted database would pass its own on.
+        storage.run("ATTACH '" + blocker.uri() + "' AS " + blocker.name + " KEY ''");
+        return blocker;
+    }
+
+    /** Call this before the transaction begins. */
+    void block() throws SQLException {
+        // The application's locking_mode = EXCLUSIVE would keep the reader out. Only an access releases that lock.
+        storage.run("PRAGMA " + name + ".locking_mode = NORMAL");
+        storage.run("PRAGMA " + name + ".user_version");
+        reader = JDBC.createConnection("jdbc:sqlite:" + uri(), new Properties());
+        try (Statement statement = reader.createStatement()) {
+            statement.execute("BEGIN");
+            statement.execute("PRAGMA user_version");
+        }
     }
 
     void release() throws SQLException {
-        try (PreparedStatement statement = connection.prepareStatement("DELETE FROM mqe_blockers")) {
-            statement.executeUpdate();
-        }
-        if (!isEnforced) {
-            // This resets the count of deferred violations, which that statement has not lowered.
-            applyPragma("defer_foreign_keys = OFF");
+        Connection open = reader;
+        reader = null;
+        if (open != null) {
+            open.close();
         }
     }
 
-    @Override
-    public void close() throws SQLException {
-        insert.close();
-    }
-
-    private void applyPragma(String assignment) throws SQLException {
-        connection.prepareStatement("PRAGMA " + assignment).close();
+    private String uri() {
+        return "file:/" + name + "?vfs=memdb&cache=private";
     }
 }

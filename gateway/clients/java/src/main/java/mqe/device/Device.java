@@ -149,7 +149,7 @@ public final class Device implements Closeable {
      * @throws IllegalStateException if the work begins or ends a transaction, or a nested one fails
      */
     public <E extends Exception> void transaction(Work<E> work) throws E, StorageException {
-        GuardedTransaction guarded = new GuardedTransaction(database, false);
+        GuardedTransaction guarded = new GuardedTransaction(database);
         guarded.run(work, new Transaction(outbox, guarded, false), null);
         wakeSender();
     }

@@ -16,14 +16,10 @@ final class GuardedTransaction {
     private final Storage storage;
     private final JdbcStorage jdbc;
     private final String token = UUID.randomUUID().toString();
-    private final boolean canRepeat;
     private JdbcGuard guard;
-    private boolean needsRepeat;
     private boolean hasCalledWork;
 
-    /** Where the application enforces foreign keys, SQL's COMMIT is blocked only if the caller follows {@link #needsRepeat}. */
-    GuardedTransaction(Database database, boolean canRepeat) {
-        this.canRepeat = canRepeat;
+    GuardedTransaction(Database database) {
         this.database = database;
         storage = database.storage;
         jdbc = storage instanceof JdbcStorage ? (JdbcStorage) storage : null;
@@ -50,11 +46,6 @@ final class GuardedTransaction {
         return hasCalledWork;
     }
 
-    /** Returns whether the failure may be the guard's own, so that the work must run again with {@code canRepeat} false. */
-    boolean needsRepeat() {
-        return needsRepeat;
-    }
-
     /** Throws if the transaction has ended, because a further statement would commit on its own. */
     void requireOpen() throws StorageException {
         if (guard != null) {
@@ -67,6 +58,9 @@ final class GuardedTransaction {
 
     /** Returns whether it has committed. */
     private <E extends Exception> boolean attempt(Work<E> work, Transaction transaction, String uid) throws E, StorageException {
+        if (guard != null) {
+            guard.blockCommits();
+        }
         storage.begin();
         try {
             mark();
@@ -76,13 +70,16 @@ final class GuardedTransaction {
                 if (uid != null) {
                     database.markHandled(uid);
                 }
-                commit();
+                storage.commit();
                 return true;
             }
         } catch (Throwable failure) {
             database.rollBackAfter(failure);
             if (!(failure instanceof TransactionMisuse) && isMisuse(failure)) {
                 throw TransactionMisuse.control(failure);
+            }
+            if (!(failure instanceof TransactionMisuse) && StorageFailures.usesClosedStatement(failure)) {
+                throw TransactionMisuse.closedStatement(failure);
             }
             throw failure;
         }
@@ -105,21 +102,9 @@ final class GuardedTransaction {
         }
     }
 
-    private void commit() throws StorageException {
-        try {
-            storage.commit();
-        } catch (StorageException e) {
-            needsRepeat = guard != null && guard.mayHaveCaused(e);
-            throw e;
-        }
-    }
-
     private void mark() throws StorageException {
         storage.execute("DELETE FROM mqe_transactions WHERE id <= (SELECT MAX(id) FROM mqe_transactions) - ?", TOKENS_KEPT);
         storage.execute("INSERT INTO mqe_transactions (token) VALUES (?)", token);
-        if (guard != null && (canRepeat || !guard.isEnforced())) {
-            guard.blockCommits();
-        }
         storage.execute("SAVEPOINT mqe_work");
     }
 
@@ -136,9 +121,6 @@ final class GuardedTransaction {
                 throw e;
             }
             throw TransactionMisuse.control(e);
-        }
-        if (guard != null) {
-            guard.allowCommit();
         }
     }
 

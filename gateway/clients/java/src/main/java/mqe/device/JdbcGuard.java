@@ -5,75 +5,46 @@ import java.sql.SQLException;
 import java.util.logging.Level;
 import java.util.regex.Pattern;
 
-/** Keeps the application's code from committing on a JDBC connection during one transaction. */
+/**
+ * Keeps the application's code from committing on a JDBC connection during one transaction. It sees each error, also one that the
+ * application catches. After an attempt to begin or end a transaction, or after a rollback, no further statement can write.
+ */
 final class JdbcGuard implements SqlErrorListeners.Listener {
     private static final Pattern CONTROL_SQL =
             Pattern.compile("(?i)\\s*(BEGIN|COMMIT|END|ROLLBACK)(\\s+(DEFERRED|IMMEDIATE|EXCLUSIVE))?(\\s+TRANSACTION)?[\\s;]*");
+    // SQLite and the driver have no error codes for these.
+    private static final String NESTED_BEGIN = "transaction within a transaction";
+    private static final String END_IN_AUTO_COMMIT = "database in auto-commit mode";
+    private static final String LOCKED = "database is locked";
+    private static final String INTERRUPTED = "(interrupted)";
 
     private final JdbcStorage storage;
-    private final CommitBlocker blocker;
+    private final Connection connection;
     /** Null if the driver has none. */
     private final DriverHooks hooks;
+    /** Null if the driver cannot have one. */
+    private final CommitBlocker blocker;
     private final Thread owner = Thread.currentThread();
     /** The error with which SQLite rolled the transaction back, or null. */
-    private StorageException abort;
-    /** Whether the application has attempted to end the transaction. It may have caught the error. */
-    private boolean hasRefused;
-    private boolean isBlocking;
-    /** Whether the state of the hooks is that of this transaction. */
+    private volatile StorageException abort;
+    /** Whether the application has attempted to begin or end a transaction. */
+    private volatile boolean hasRefused;
     private boolean isEntered;
-    /** Whether the guard's own BEGIN is running. */
-    private boolean isProbing;
+    private boolean isRunningOwnSql;
+    private boolean isQueryOnly;
 
-    /** Prepares the connection, before the transaction begins. */
-    JdbcGuard(JdbcStorage storage, Connection connection, DriverHooks hooks) throws StorageException {
+    JdbcGuard(JdbcStorage storage, Connection connection, DriverHooks hooks, CommitBlocker blocker) {
         this.storage = storage;
+        this.connection = connection;
         this.hooks = hooks;
-        // Reading a table loads any change of the schema, for which SQLite would compile the blocker again.
-        storage.query("SELECT 1 FROM mqe_state");
-        storage.execute(CommitBlocker.TABLE);
-        boolean isEnforced = Database.number(storage.query("PRAGMA foreign_keys").get(0)[0]) != 0;
-        try {
-            blocker = new CommitBlocker(connection, isEnforced);
-        } catch (SQLException e) {
-            throw databaseFailure(e);
-        }
+        this.blocker = blocker;
     }
 
-    static boolean isViolation(Throwable cause) {
-        return String.valueOf(cause.getMessage()).contains("FOREIGN KEY constraint");
-    }
-
-    static boolean isNestedBegin(Throwable cause) {
-        return String.valueOf(cause.getMessage()).contains("transaction within a transaction");
-    }
-
-    /** Returns whether blocking commits can change the outcome of the application's own foreign keys. */
-    boolean isEnforced() {
-        return blocker.isEnforced;
-    }
-
-    /**
-     * Returns whether the blocker may have made the final COMMIT fail. While it is in place, SQLite subtracts any old violations that
-     * the application repairs from its count, which then does not return to zero.
-     */
-    boolean mayHaveCaused(Throwable commitFailure) {
-        return isBlocking && blocker.isEnforced && isViolation(commitFailure);
-    }
-
+    /** Call this before the transaction begins. */
     void blockCommits() throws StorageException {
         try {
-            blocker.block();
-            isBlocking = true;
-        } catch (SQLException e) {
-            throw databaseFailure(e);
-        }
-    }
-
-    void allowCommit() throws StorageException {
-        try {
-            if (isBlocking) {
-                blocker.release();
+            if (blocker != null) {
+                blocker.block();
             }
         } catch (SQLException e) {
             throw databaseFailure(e);
@@ -81,13 +52,9 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
     }
 
     /** Begins the application's code. */
-    void enter() throws StorageException {
-        try {
-            if (hooks != null) {
-                hooks.watch(blocker.isEnforced);
-            }
-        } catch (SQLException e) {
-            throw databaseFailure(e);
+    void enter() {
+        if (hooks != null) {
+            hooks.watch();
         }
         isEntered = true;
         storage.setGuard(this);
@@ -105,64 +72,95 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
         } catch (SQLException e) {
             Link.LOG.log(Level.WARNING, "cannot restore the connection", e);
         }
+        if (isQueryOnly) {
+            tryOwnSql("PRAGMA query_only = OFF");
+        }
+        allowCommits();
     }
 
     @Override
     public void onError(SQLException error) {
-        if (hooks != null) {
-            hooks.onError(error);
-        } else if (Thread.currentThread() == owner && !isProbing) {
-            hasRefused |= isNestedBegin(error) || (!blocker.isEnforced && isViolation(error));
+        boolean isOwner = Thread.currentThread() == owner;
+        boolean isOurs = hooks == null ? isOwner && !isRunningOwnSql : hooks.isInCall();
+        // The transaction has all its locks, so only the blocker's can be in the way.
+        boolean isAttempt = (isOurs && (mentions(error, NESTED_BEGIN) || (blocker != null && mentions(error, LOCKED))))
+                || (isOwner && mentions(error, END_IN_AUTO_COMMIT));
+        if (isAttempt) {
+            refuse();
+        } else if (isOurs && !hasRefused && abort == null && !mentions(error, INTERRUPTED)) {
+            StorageException failure = TemporaryFailures.note(databaseFailure(error));
+            if (hasEnded()) {
+                abort = failure;
+                stopWrites();
+            }
         }
     }
 
     /** Refuses a statement that would begin or end a transaction, or that follows its rollback. */
     void check(String sql) throws StorageException {
         requireNoAbort();
-        hasRefused |= CONTROL_SQL.matcher(sql).matches();
-        if (hasRefused()) {
-            throw TransactionMisuse.control(null);
+        if (CONTROL_SQL.matcher(sql).matches()) {
+            refuse();
         }
-    }
-
-    /** Notes a failed statement, if it has rolled everything back. */
-    void failed(StorageException failure) {
-        if (abort == null && !isInterrupt(failure.getCause()) && hasEnded()) {
-            abort = failure;
+        if (hasRefused) {
+            throw TransactionMisuse.control(null);
         }
     }
 
     /** Throws if the transaction has ended. */
     void requireOpen() throws StorageException {
         requireNoAbort();
-        if (hasRefused() || hasEnded()) {
+        if (hasRefused || hasEnded()) {
             throw TransactionMisuse.control(null);
         }
     }
 
-    /** Returns whether a failure comes from an attempt to begin or end a transaction. SQLite has no error code for that. */
+    /** Returns whether a failure comes from an attempt to begin or end a transaction, or from going on after a rollback. */
     boolean isControlAttempt(Throwable failure) {
-        if (hasRefused()) {
-            return true;
-        }
-        // With hooks, a violation that they have not seen is on another connection, unless a rollback has followed it.
-        boolean mayBeBlocked = !blocker.isEnforced && (hooks == null || hooks.hasEnded());
+        boolean hasStopped = isQueryOnly || (hooks != null && isEntered && hooks.hasEnded());
         for (Throwable cause : StorageFailures.chain(failure)) {
-            boolean isAttempt = (mayBeBlocked && isViolation(cause)) || isInterrupt(cause) || isNestedBegin(cause)
-                    || String.valueOf(cause.getMessage()).contains("in auto-commit mode");
-            if (cause instanceof SQLException && isAttempt) {
+            if (hasStopped && (mentions(cause, INTERRUPTED) || mentions(cause, "readonly database"))) {
                 return true;
             }
         }
-        return false;
+        return hasRefused && (abort == null || !StorageFailures.concernsDatabase(abort));
     }
 
-    /** It does not throw, because the work may have committed. */
+    /** Call this after the transaction. It does not throw, because the work may have committed. */
     void close() {
+        allowCommits();
         try {
-            blocker.close();
+            // A failed setAutoCommit and a savepoint both clear the driver's flag. Setting it commits, so nothing may be open.
+            if (isEntered && !connection.getAutoCommit()) {
+                tryOwnSql("ROLLBACK");
+                connection.setAutoCommit(true);
+            }
         } catch (SQLException e) {
-            Link.LOG.log(Level.FINE, "cannot close a statement", e);
+            Link.LOG.log(Level.FINEST, "the driver has set its flag, and found nothing to commit", e);
+        }
+    }
+
+    private void allowCommits() {
+        try {
+            if (blocker != null) {
+                blocker.release();
+            }
+        } catch (SQLException e) {
+            Link.LOG.log(Level.WARNING, "cannot close the connection that blocks commits", e);
+        }
+    }
+
+    private void refuse() {
+        hasRefused = true;
+        stopWrites();
+    }
+
+    private void stopWrites() {
+        if (hooks != null) {
+            hooks.interruptStatements();
+        } else if (!isQueryOnly) {
+            tryOwnSql("ROLLBACK");
+            isQueryOnly = tryOwnSql("PRAGMA query_only = ON");
         }
     }
 
@@ -176,29 +174,25 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
         throw new StorageException("SQLite rolled the transaction back after an error that was caught: " + abort.getMessage(), abort);
     }
 
-    private boolean hasRefused() {
-        return hasRefused || (hooks != null && isEntered && hooks.hasRefused());
-    }
-
-    /** Returns whether the hooks have stopped a statement that had no error of its own. */
-    private boolean isInterrupt(Throwable cause) {
-        return hooks != null && isEntered && hooks.hasEnded() && String.valueOf(cause.getMessage()).contains("(interrupted)");
-    }
-
     /** Without hooks this begins a transaction if none is open, which is the only test for that in SQL. */
     private boolean hasEnded() {
-        if (hooks != null) {
-            return hooks.hasEnded();
-        }
-        isProbing = true;
+        return hooks == null ? tryOwnSql("BEGIN") : hooks.hasEnded();
+    }
+
+    private boolean tryOwnSql(String sql) {
+        isRunningOwnSql = true;
         try {
-            storage.run("BEGIN");
+            storage.run(sql);
             return true;
         } catch (SQLException e) {
             return false;
         } finally {
-            isProbing = false;
+            isRunningOwnSql = false;
         }
+    }
+
+    private static boolean mentions(Throwable error, String text) {
+        return String.valueOf(error.getMessage()).contains(text);
     }
 
     private static StorageException databaseFailure(SQLException cause) {

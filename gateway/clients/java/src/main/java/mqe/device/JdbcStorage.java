@@ -17,7 +17,7 @@ public final class JdbcStorage implements Storage {
     /** Set while the application's code runs in a transaction of the device. */
     private final ThreadLocal<JdbcGuard> activeGuard = new ThreadLocal<>();
     private DriverHooks hooks;
-    private boolean hasTriedHooks;
+    private CommitBlocker blocker;
 
     /**
      * Wraps a connection, and makes its commits durable.
@@ -28,8 +28,15 @@ public final class JdbcStorage implements Storage {
     public JdbcStorage(Connection connection) throws StorageException {
         this.connection = connection;
         Durability.raise(this, () -> Durability.level(this));
-        // Creating it later would abort the application's open queries.
-        execute(CommitBlocker.TABLE);
+        try {
+            hooks = DriverHooks.install(connection);
+            blocker = hooks == null ? null : CommitBlocker.attach(this);
+        } catch (SQLException | LinkageError e) {
+            Link.LOG.log(Level.FINE, "the JDBC driver has no hooks for transactions", e);
+        }
+        if (blocker == null) {
+            Link.LOG.warning("this connection cannot stop a handler's SQL COMMIT; use org.xerial:sqlite-jdbc 3.42 or later");
+        }
     }
 
     @Override
@@ -79,16 +86,8 @@ public final class JdbcStorage implements Storage {
         }
     }
 
-    JdbcGuard newGuard() throws StorageException {
-        if (!hasTriedHooks) {
-            hasTriedHooks = true;
-            try {
-                hooks = DriverHooks.install(connection);
-            } catch (SQLException | LinkageError e) {
-                Link.LOG.log(Level.FINE, "the JDBC driver has no hooks for transactions", e);
-            }
-        }
-        return new JdbcGuard(this, connection, hooks);
+    JdbcGuard newGuard() {
+        return new JdbcGuard(this, connection, hooks, blocker);
     }
 
     void setGuard(JdbcGuard guard) {
@@ -120,12 +119,7 @@ public final class JdbcStorage implements Storage {
         }
     }
 
-    private StorageException failure(String sql, SQLException cause) {
-        StorageException failure = new StorageException("the database failed in \"" + sql + "\": " + cause.getMessage(), cause);
-        JdbcGuard guard = activeGuard.get();
-        if (guard != null) {
-            guard.failed(failure);
-        }
-        return TemporaryFailures.note(failure);
+    private static StorageException failure(String sql, SQLException cause) {
+        return TemporaryFailures.note(new StorageException("the database failed in \"" + sql + "\": " + cause.getMessage(), cause));
     }
 }

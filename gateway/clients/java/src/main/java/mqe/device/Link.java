@@ -188,7 +188,8 @@ final class Link {
 
     /** Backs off after a number of failures of the device's own storage. */
     void awaitStorage(Throwable cause, long count) {
-        String description = "waiting for the device's storage: " + cause;
+        String advice = StorageFailures.isBusy(cause) ? "; a handler must write through the device's connection, not a second one" : "";
+        String description = "waiting for the device's storage: " + cause + advice;
         LOG.log(count == 1 ? Level.WARNING : Level.FINE, "{0}", description);
         pause(description, backoffMillis(count));
     }

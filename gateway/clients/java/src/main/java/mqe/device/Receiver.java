@@ -99,7 +99,6 @@ final class Receiver {
      */
     private <E extends Exception> Transaction handle(Inbox.Delivery delivery, Message message, Handler<E> handler, Hold hold)
             throws E, StorageException {
-        boolean canRepeat = true;
         while (true) {
             try {
                 if (!inbox.provideFile(delivery)) {
@@ -112,15 +111,11 @@ final class Receiver {
                 continue;
             }
 
-            GuardedTransaction guarded = new GuardedTransaction(database, canRepeat);
+            GuardedTransaction guarded = new GuardedTransaction(database);
             Transaction transaction = new Transaction(outbox, guarded, true);
             try {
                 guarded.<E>run(passed -> this.<E>call(handler, message, passed), transaction, message.uid());
             } catch (Throwable failure) {
-                if (guarded.needsRepeat()) {
-                    canRepeat = false;
-                    continue;
-                }
                 if (failure instanceof TransactionMisuse || StorageFailures.concernsDatabase(failure) || !guarded.hasCalledWork()) {
                     // Any other message would have failed too, so this does not count.
                     hold.excuse();

@@ -5,6 +5,7 @@ import java.io.Writer;
 import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.util.List;
+import java.util.UUID;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.logging.Level;
 
@@ -16,8 +17,11 @@ import java.util.logging.Level;
  */
 final class SqlErrorListeners extends PrintWriter {
     private static final List<Listener> LISTENERS = new CopyOnWriteArrayList<>();
+    /** Tells this class from that of another class loader. */
+    private static final String ID = UUID.randomUUID().toString();
 
-    private final boolean hasNext;
+    /** Null if the application has no log writer. */
+    private final PrintWriter next;
 
     interface Listener {
         /** Runs on the failing thread, before the exception is thrown. */
@@ -25,14 +29,14 @@ final class SqlErrorListeners extends PrintWriter {
     }
 
     private SqlErrorListeners(PrintWriter next) {
-        super(next == null ? new Discard() : next);
-        hasNext = next != null;
+        super(next == null ? new Discard() : next, true);
+        this.next = next;
     }
 
     static synchronized void add(Listener listener) {
         PrintWriter current = DriverManager.getLogWriter();
         try {
-            if (!(current instanceof SqlErrorListeners)) {
+            if (!String.valueOf(current).contains(ID)) {
                 DriverManager.setLogWriter(new SqlErrorListeners(current));
             }
         } catch (SecurityException e) {
@@ -47,14 +51,24 @@ final class SqlErrorListeners extends PrintWriter {
 
     @Override
     public void println(Object line) {
-        if (hasNext) {
-            super.println(line);
+        if (next != null) {
+            next.println(line);
         }
         if (line instanceof SQLException) {
             for (Listener listener : LISTENERS) {
-                listener.onError((SQLException) line);
+                try {
+                    listener.onError((SQLException) line);
+                } catch (RuntimeException e) {
+                    Link.LOG.log(Level.FINEST, "a subclass of SQLException has no message before its constructor ends", e);
+                }
             }
         }
+    }
+
+    /** Lists the chain of writers, so that two copies of the library in one process do not keep wrapping each other's. */
+    @Override
+    public String toString() {
+        return ID + " " + next;
     }
 
     private static final class Discard extends Writer {

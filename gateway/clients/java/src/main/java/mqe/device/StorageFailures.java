@@ -11,9 +11,9 @@ import java.util.regex.Pattern;
 final class StorageFailures {
     /** A chain can be circular. */
     private static final int CAUSES_MAX = 32;
-    private static final int INTERRUPT = 9;
     /** Java has no error code for a full disk. These are the texts of Unix, Android and Windows. */
     private static final Pattern DISK_FULL = Pattern.compile("No space left on device|Dis[ck] quota exceeded|not enough space on the disk");
+    private static final Pattern CLOSED_STATEMENT = Pattern.compile("statement is not executing|statement has been finalized");
 
     /** The failures that concern the database rather than a statement. A full disk also appears as an I/O or open error. */
     private enum Kind {
@@ -50,6 +50,19 @@ final class StorageFailures {
         return kind(failure) != null;
     }
 
+    static boolean isBusy(Throwable failure) {
+        return kind(failure) == Kind.BUSY;
+    }
+
+    static boolean usesClosedStatement(Throwable failure) {
+        for (Throwable cause : chain(failure)) {
+            if (cause instanceof SQLException && CLOSED_STATEMENT.matcher(String.valueOf(cause.getMessage())).find()) {
+                return true;
+            }
+        }
+        return false;
+    }
+
     /** Returns a failure and its causes, outermost first. */
     static List<Throwable> chain(Throwable failure) {
         List<Throwable> chain = new ArrayList<>();
@@ -59,16 +72,6 @@ final class StorageFailures {
         return chain;
     }
 
-    /** {@link DriverHooks} can interrupt a statement whose error has just rolled everything back. SQLite then keeps only its text. */
-    private static int originalCode(SQLException error) {
-        int code = error.getErrorCode() & 0xff;
-        String text = String.valueOf(error.getMessage());
-        if (code == INTERRUPT && text.contains("database or disk is full")) {
-            return Kind.FULL.code;
-        }
-        return code == INTERRUPT && text.contains("disk I/O error") ? Kind.IOERR.code : code;
-    }
-
     private static Kind kind(Throwable failure) {
         for (Throwable cause : chain(failure)) {
             if (cause instanceof IOException && DISK_FULL.matcher(String.valueOf(cause.getMessage())).find()) {
@@ -76,7 +79,7 @@ final class StorageFailures {
             }
             // Other databases use the same numbers for other errors.
             boolean isSqlite = cause instanceof SQLException && cause.toString().toLowerCase(Locale.ROOT).contains("sqlite");
-            int code = isSqlite ? originalCode((SQLException) cause) : 0;
+            int code = isSqlite ? ((SQLException) cause).getErrorCode() & 0xff : 0;
             for (Kind kind : Kind.values()) {
                 if (kind.code == code || kind.androidClass.equals(cause.getClass().getSimpleName())) {
                     return kind;

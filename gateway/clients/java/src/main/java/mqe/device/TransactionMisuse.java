@@ -19,6 +19,11 @@ final class TransactionMisuse extends IllegalStateException {
                 + " close the result of each statement with RETURNING", cause);
     }
 
+    static TransactionMisuse closedStatement(Throwable cause) {
+        return new TransactionMisuse("a handler or Work used a closed statement; the driver closes one after an error such as a full"
+                + " disk, so prepare it in each call, or use Storage.execute", cause);
+    }
+
     static TransactionMisuse rolledBack() {
         return new TransactionMisuse("the transaction was rolled back although its handler or Work returned, as it is on Android after a"
                 + " nested transaction has failed; catch the error inside the nested transaction and call setTransactionSuccessful,"

@@ -1,12 +1,17 @@
 package mqe.device;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.PrintWriter;
 import java.io.StringWriter;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
+import java.net.URL;
+import java.net.URLClassLoader;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.PreparedStatement;
@@ -16,8 +21,10 @@ import java.sql.Savepoint;
 import java.sql.Statement;
 import java.util.Arrays;
 import java.util.Collections;
+import java.util.EnumSet;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.UnaryOperator;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -31,6 +38,12 @@ class TransactionTest extends Fixture {
     enum Misuse {
         AUTO_COMMIT, AUTO_COMMIT_WITH_ROLLBACK, CAUGHT_AUTO_COMMIT, COMMIT, ROLLBACK, SQL_BEGIN, SQL_COMMIT, SQL_ROLLBACK, STORAGE_COMMIT,
         CAUGHT_STORAGE_BEGIN, WRITE_AFTER_CAUGHT_ROLLBACK, RETRY_AFTER_ROLLBACK, CAUGHT_COMMIT, CAUGHT_ROLLBACK
+    }
+
+    /** A blocked COMMIT waits for this long. */
+    @BeforeEach
+    void shortenBusyTimeout() throws Exception {
+        storage.query("PRAGMA busy_timeout = 10");
     }
 
     @ParameterizedTest
@@ -161,19 +174,88 @@ class TransactionTest extends Fixture {
     }
 
     @Test
-    void hiddenErrorIsNoticedWithADriverWithoutHooks() throws Exception {
-        Object plain = Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {Connection.class},
-                (proxy, method, values) -> method.getName().equals("isWrapperFor") ? false : method.invoke(connection, values));
-        storage = new JdbcStorage((Connection) plain);
+    void driverWithoutHooksStopsAllButSqlCommit() throws Exception {
+        storage = new JdbcStorage(rewriting(sql -> sql));
         device = Device.open(options(gateway.url()), storage);
-        for (String attempt : new String[] {"BEGIN", "COMMIT"}) {
+        for (Misuse misuse : EnumSet.complementOf(EnumSet.of(Misuse.SQL_COMMIT, Misuse.RETRY_AFTER_ROLLBACK))) {
             expectMisuse((message, transaction) -> {
-                assertThrows(SQLException.class, () -> sql(attempt));
                 record(message, transaction);
+                perform(misuse);
             });
         }
         expectRecovery();
         send("the guard's own BEGIN is no misuse");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"DELETE FROM lines WHERE 0", "DELETE FROM lines", "PRAGMA defer_foreign_keys = OFF"})
+    void sqlCommitIsBlockedWhateverPrecedesIt(String statement) throws Exception {
+        storage.execute("CREATE TABLE lines (id INTEGER PRIMARY KEY, parent REFERENCES lines DEFERRABLE INITIALLY DEFERRED)");
+        storage.execute("INSERT INTO lines VALUES (1, 9)");
+        storage.execute("PRAGMA foreign_keys = ON");
+        storage.query("PRAGMA locking_mode = EXCLUSIVE");
+        Work<SQLException> work = transaction -> {
+            sql("INSERT INTO ledger VALUES ('half')");
+            sql(statement);
+            assertThrows(SQLException.class, () -> sql("COMMIT"));
+        };
+        expectMisuse((message, transaction) -> work.run(transaction));
+        assertThrows(IllegalStateException.class, () -> device.transaction(work));
+        expectRecovery();
+    }
+
+    /** A helper that joined the open transaction would not undo its statements after an error. */
+    @Test
+    void helperThatChecksAutoCommitBeginsItsOwnTransaction() throws Exception {
+        expectMisuse((message, transaction) -> {
+            if (connection.getAutoCommit()) {
+                connection.setAutoCommit(false);
+            }
+        });
+        expectRecovery();
+    }
+
+    @Test
+    void errorThatRollsBackKeepsAReusedStatement() throws Exception {
+        storage.execute("CREATE TABLE customers (name NOT NULL ON CONFLICT ROLLBACK)");
+        try (PreparedStatement insert = connection.prepareStatement("INSERT INTO customers VALUES (?)")) {
+            insert.setString(1, null);
+            assertThrows(SQLException.class, () -> device.transaction(transaction -> insert.executeUpdate()));
+            insert.setString(1, "shop");
+            device.transaction(transaction -> insert.executeUpdate());
+        }
+        assertEquals(1, storage.query("SELECT 1 FROM customers").size());
+    }
+
+    @Test
+    void statementThatAFullDatabaseHasClosedIsNotTheMessagesFault() throws Exception {
+        storage.query("PRAGMA max_page_count = 30");
+        gateway.script("/next", ORDER);
+        try (PreparedStatement insert = connection.prepareStatement("INSERT INTO ledger VALUES (ZEROBLOB(200000))")) {
+            Handler<SQLException> handler = (message, transaction) -> insert.executeUpdate();
+            assertTrue(assertThrows(IllegalStateException.class, () -> device.run(handler)).getMessage().contains("prepare it"));
+        }
+        expectRecovery();
+        assertItems(gateway.requests("/failed"));
+    }
+
+    @Test
+    void copiesOfTheLibraryShareTheLogWriter() throws Exception {
+        URL classes = Device.class.getProtectionDomain().getCodeSource().getLocation();
+        try (URLClassLoader loader = new URLClassLoader(new URL[] {classes}, Connection.class.getClassLoader())) {
+            Class<?> listener = loader.loadClass(SqlErrorListeners.Listener.class.getName());
+            Method add = loader.loadClass(SqlErrorListeners.class.getName()).getDeclaredMethod("add", listener);
+            add.setAccessible(true);
+            Object ignore = Proxy.newProxyInstance(loader, new Class<?>[] {listener}, (proxy, method, values) -> null);
+            send("first");
+            add.invoke(null, ignore);
+            PrintWriter shared = DriverManager.getLogWriter();
+            expectMisuse((message, transaction) -> assertThrows(SQLException.class, () -> sql("BEGIN")));
+            add.invoke(null, ignore);
+            assertSame(shared, DriverManager.getLogWriter());
+        } finally {
+            DriverManager.setLogWriter(null);
+        }
     }
 
     @Test
@@ -434,8 +516,21 @@ class TransactionTest extends Fixture {
         return Database.number(storage.query("PRAGMA " + name).get(0)[0]);
     }
 
+    /** Returns the connection as a driver without hooks would provide it. */
     private Connection rewriting(UnaryOperator<String> rewrite) {
-        return (Connection) Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {Connection.class},
-                (proxy, method, values) -> connection.prepareStatement(rewrite.apply((String) values[0])));
+        InvocationHandler calls = (proxy, method, values) -> {
+            switch (method.getName()) {
+                case "isWrapperFor":
+                    return false;
+                case "getAutoCommit":
+                    return connection.getAutoCommit();
+                case "setAutoCommit":
+                    connection.setAutoCommit((Boolean) values[0]);
+                    return null;
+                default:
+                    return connection.prepareStatement(rewrite.apply((String) values[0]));
+            }
+        };
+        return (Connection) Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {Connection.class}, calls);
     }
 }

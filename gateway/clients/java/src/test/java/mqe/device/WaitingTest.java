@@ -49,7 +49,7 @@ class WaitingTest extends Fixture {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"reject", "release", "throw"})
+    @ValueSource(strings = {"reject", "release", "throw", "reject after JDBC"})
     void caughtFullDatabaseGivesNothingUp(String reaction) throws Exception {
         storage.execute("CREATE TABLE pictures (data UNIQUE)");
         storage.query("PRAGMA max_page_count = 30");
@@ -60,10 +60,15 @@ class WaitingTest extends Fixture {
             }
             try {
                 // SQLite undoes only this statement, and keeps the transaction open.
-                storage.execute("INSERT INTO pictures SELECT ZEROBLOB(200000) UNION SELECT 1");
+                String insert = "INSERT INTO pictures SELECT ZEROBLOB(200000) UNION SELECT 1";
+                if (reaction.endsWith("JDBC")) {
+                    connection.createStatement().executeUpdate(insert);
+                } else {
+                    storage.execute(insert);
+                }
                 record(message, transaction);
-            } catch (StorageException e) {
-                if (reaction.equals("reject")) {
+            } catch (StorageException | SQLException e) {
+                if (reaction.startsWith("reject")) {
                     transaction.reject(1);
                 } else if (reaction.equals("release")) {
                     transaction.release(0);
