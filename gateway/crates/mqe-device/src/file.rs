@@ -82,7 +82,7 @@ impl FileStore {
         }
         let bytes = fs::read(&path).map_err(io_error("read", &path))?;
         let (mut content, length) = parse_log(&bytes, device, directory)?;
-        long_puts::load(directory, &mut content.state)?;
+        long_puts::load(directory, &mut content)?;
         let file = OpenOptions::new().append(true).open(&path).map_err(io_error("open", &path))?;
         if length < bytes.len() {
             // Truncate a torn final write, which was never acknowledged.
@@ -100,7 +100,7 @@ impl FileStore {
 
     async fn append(&mut self, entries: Vec<Entry>) -> Result<WriteOutcome, StateError> {
         let open = Arc::clone(&self.open);
-        let decided = long_puts::decided_files(&open.directory, &self.content.state, &entries);
+        let decided = long_puts::decided_files(&open.directory, &self.content, &entries);
         let length = self.length;
         let (outcome, new_length) = blocking(move || {
             let mut group = BytesMut::new();

@@ -67,7 +67,9 @@ impl ForwardProxy {
         stream.write_all(request.as_bytes()).await?;
         match read_status(&mut stream).await? {
             200..300 => Ok(stream),
-            407 => Err(io::Error::other("status 407; give the device the proxy's user and password")),
+            status @ (401 | 407) => Err(io::Error::other(format!(
+                "status {status}; give the device the proxy's user and password"
+            ))),
             403 => Err(io::Error::other("status 403; the proxy must allow CONNECT to the gateway's port")),
             status => Err(io::Error::other(format!("status {status}"))),
         }

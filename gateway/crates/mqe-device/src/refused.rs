@@ -82,6 +82,39 @@ impl RefusedPuts {
         }
     }
 
+    /// Returns the puts that the store no longer holds after these entries.
+    pub(crate) fn dropped<'a>(
+        &'a self,
+        state: &'a DeviceState,
+        entries: &[Entry],
+    ) -> Vec<(Sequence, &'a OutboxPut)> {
+        let mut dropped = Vec::new();
+        let mut kept = Vec::new();
+        for entry in entries {
+            match entry {
+                Entry::Record(DeviceRecord::Refused { uid, .. }) => kept.extend(sequence_of(uid)),
+                Entry::Record(DeviceRecord::PutDecided { sequence }) if !kept.contains(sequence) => {
+                    dropped.extend(state.outbox.get(sequence).map(|put| (*sequence, put)));
+                }
+                Entry::Used(uids) => {
+                    let sequences = uids.iter().filter_map(sequence_of);
+                    dropped
+                        .extend(sequences.filter_map(|sequence| Some((sequence, &self.0.get(&sequence)?.1))));
+                }
+                _ => {}
+            }
+        }
+        dropped
+    }
+
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(Sequence, &OutboxPut) -> bool) {
+        self.0.retain(|sequence, (_, put)| keep(*sequence, put));
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&Sequence, &mut OutboxPut)> {
+        self.0.iter_mut().map(|(sequence, (_, put))| (sequence, put))
+    }
+
     /// Iterates over entries that rebuild them.
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = Entry> {
         self.0.iter().flat_map(|(&sequence, (reason, put))| {

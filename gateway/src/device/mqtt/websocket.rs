@@ -54,35 +54,12 @@ pub(super) struct Framing {
     /// The payload of the latest ping that still needs a pong.
     ping: Option<Bytes>,
     is_closed: bool,
-    /// The number of deliveries, which is the payload of the server's ping.
-    deliveries: u32,
-    /// The offset in the next output at which that ping is due.
-    ping_at: Option<usize>,
-    has_receipt: bool,
 }
 
 impl Framing {
     /// Returns whether the client has sent its close frame.
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed
-    }
-
-    /// Notes a new delivery, to which no earlier receipt applies.
-    pub(super) fn begin_delivery(&mut self) {
-        self.deliveries = self.deliveries.wrapping_add(1);
-        self.ping_at = None;
-        self.has_receipt = false;
-    }
-
-    /// Sends a ping before the last byte of that delivery, which ends at `end` in the next output. A client responds to it
-    /// when it has read the rest, and before the message can make it crash.
-    pub(super) fn request_receipt(&mut self, end: usize) {
-        self.ping_at = end.checked_sub(1);
-    }
-
-    /// Returns whether the client has responded to that ping.
-    pub(super) fn has_receipt(&self) -> bool {
-        self.has_receipt
     }
 
     /// Decodes `bytes` and appends their payload to `payload`, without waiting for the end of a frame.
@@ -105,16 +82,11 @@ impl Framing {
         Ok(())
     }
 
-    /// Encodes any control frames that are due, and `payload`.
-    pub(super) fn encode(&mut self, mut payload: &[u8]) -> Bytes {
+    /// Encodes a pong if one is due, followed by a data frame unless `payload` is empty.
+    pub(super) fn encode(&mut self, payload: &[u8]) -> Bytes {
         let mut output = BytesMut::new();
         if let Some(ping) = self.ping.take() {
             write_frame(OpCode::Control(Control::Pong), &ping, &mut output);
-        }
-        if let Some((before, after)) = self.ping_at.take().and_then(|at| payload.split_at_checked(at)) {
-            write_frame(OpCode::Data(Data::Binary), before, &mut output);
-            write_frame(OpCode::Control(Control::Ping), &self.deliveries.to_be_bytes(), &mut output);
-            payload = after;
         }
         if !payload.is_empty() {
             write_frame(OpCode::Data(Data::Binary), payload, &mut output);
@@ -133,12 +105,7 @@ impl Framing {
         let mut cursor = Cursor::new(&input[..]);
         let Some((header, length)) = FrameHeader::parse(&mut cursor)? else { return Ok(false) };
         let header_bytes = cursor.position() as usize;
-        let mask = match header.mask {
-            Some(mask) => mask,
-            // Paho for Python does not mask its pong.
-            None if header.opcode == OpCode::Control(Control::Pong) => [0; 4],
-            None => return Err(WebSocketError::Frame("it is not masked")),
-        };
+        let mask = header.mask.ok_or(WebSocketError::Frame("it is not masked"))?;
         if header.rsv1 || header.rsv2 || header.rsv3 {
             return Err(WebSocketError::Frame("reserved bits are set"));
         }
@@ -160,7 +127,6 @@ impl Framing {
                 let mut data = input.split_to(length as usize);
                 unmask(&mut data, mask);
                 self.is_closed = kind == Control::Close;
-                self.has_receipt |= kind == Control::Pong && data[..] == self.deliveries.to_be_bytes();
                 if kind == Control::Ping {
                     self.ping = Some(data.freeze());
                 }
@@ -222,20 +188,6 @@ mod tests {
             assert_eq!(payload, [b"abc", &long[..], b"z"].concat());
             assert_eq!(framing.encode(b"x"), &b"\x8A\x04ping\x82\x01x"[..]);
             assert!(framing.is_closed() && framing.encode(b"").is_empty());
-        }
-    }
-
-    #[test]
-    fn only_the_pong_for_the_latest_delivery_is_a_receipt() {
-        let mut framing = Framing::default();
-        framing.begin_delivery();
-        framing.request_receipt(3);
-        assert_eq!(framing.encode(b"abcd"), &b"\x82\x02ab\x89\x04\0\0\0\x01\x82\x02cd"[..]);
-        for is_latest in [true, false] {
-            assert!(!framing.has_receipt());
-            framing.decode(&frame(0x8A, &[0, 0, 0, 1]), &mut BytesMut::new()).unwrap();
-            assert_eq!(framing.has_receipt(), is_latest);
-            framing.begin_delivery();
         }
     }
 

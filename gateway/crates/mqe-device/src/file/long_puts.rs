@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use mqe::Sequence;
-use mqe::device_end::{DeviceRecord, DeviceState, LONG_PUT_BYTES};
+use mqe::device_end::{DeviceRecord, LONG_PUT_BYTES, OutboxPut};
 
 use super::{io_error, sync_new_file};
-use crate::storage::{Entry, FILE_REFERENCE, StateError};
+use crate::storage::{Entry, FILE_REFERENCE, StateError, StoreContent};
 
 const OUTBOX: &str = "outbox";
 
@@ -32,11 +32,14 @@ pub(super) fn save(directory: &Path, mut entries: Vec<Entry>) -> Result<Vec<Entr
     Ok(entries)
 }
 
-/// Replaces the references in the outbox with their payloads, and removes the files without a reference.
-pub(super) fn load(directory: &Path, state: &mut DeviceState) -> Result<(), StateError> {
+/// Replaces the references in the outbox and the refused puts with their payloads, and removes the files without a reference.
+pub(super) fn load(directory: &Path, content: &mut StoreContent) -> Result<(), StateError> {
+    let is_reference = |put: &OutboxPut| put.envelope.starts_with(FILE_REFERENCE);
+    // A release that keeps no refused puts removes their files.
+    content.refused.retain(|sequence, put| !is_reference(put) || path(directory, sequence).exists());
     let mut referenced = Vec::new();
-    for (sequence, put) in state.outbox.iter_mut().filter(|(_, put)| put.envelope.starts_with(FILE_REFERENCE))
-    {
+    let puts = content.state.outbox.iter_mut().chain(content.refused.iter_mut());
+    for (sequence, put) in puts.filter(|(_, put)| is_reference(put)) {
         let path = path(directory, *sequence);
         let payload = fs::read(&path).map_err(io_error("read", &path))?;
         if reference(&payload) != put.envelope {
@@ -59,14 +62,11 @@ pub(super) fn load(directory: &Path, state: &mut DeviceState) -> Result<(), Stat
     Ok(())
 }
 
-/// Returns the files of the long puts that these entries remove from the outbox.
-pub(super) fn decided_files(directory: &Path, state: &DeviceState, entries: &[Entry]) -> Vec<PathBuf> {
-    let file = |entry: &Entry| {
-        let Entry::Record(DeviceRecord::PutDecided { sequence }) = entry else { return None };
-        let is_long = state.outbox.get(sequence)?.payload.len() > LONG_PUT_BYTES;
-        is_long.then(|| path(directory, *sequence))
-    };
-    entries.iter().filter_map(file).collect()
+/// Returns the files of the long puts that these entries remove from the store.
+pub(super) fn decided_files(directory: &Path, content: &StoreContent, entries: &[Entry]) -> Vec<PathBuf> {
+    let dropped = content.refused.dropped(&content.state, entries).into_iter();
+    let long = dropped.filter(|(_, put)| put.payload.len() > LONG_PUT_BYTES);
+    long.map(|(sequence, _)| path(directory, sequence)).collect()
 }
 
 fn path(directory: &Path, sequence: Sequence) -> PathBuf {

@@ -37,6 +37,37 @@ fn put(sequence: u64, payload: &[u8]) -> Entry {
     Entry::Record(DeviceRecord::Put { sequence: Sequence(sequence), put })
 }
 
+#[tokio::test]
+async fn long_refused_put_keeps_its_file_until_it_is_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = || FileStore::open(directory.path(), device()).unwrap();
+    let files = || fs::read_dir(directory.path().join("outbox")).unwrap().count();
+    let payload = vec![7; mqe::device_end::LONG_PUT_BYTES + 1];
+    let mut store = open();
+    let mut uids = Vec::new();
+    for sequence in [1, 2].map(Sequence) {
+        store.write(vec![put(sequence.0, &payload)]).await.unwrap();
+        let kept = crate::refused::RefusedPuts::entry(sequence, mq_wire::Reason::FORMAT_ERROR);
+        let Entry::Record(DeviceRecord::Refused { uid, .. }) = kept else { panic!("{kept:?}") };
+        uids.push(uid);
+        store.write(vec![kept, Entry::Record(DeviceRecord::PutDecided { sequence })]).await.unwrap();
+    }
+    for _ in 0..2 {
+        drop(store);
+        store = open();
+        let refused = store.content().refused.list();
+        assert!(refused.len() == 2 && refused.iter().all(|kept| kept.put.message.payload == payload));
+        store.compact().await.unwrap();
+    }
+    store.write(vec![Entry::Used(vec![uids[0]])]).await.unwrap();
+    assert_eq!(files(), 1);
+
+    // An older release removes the file.
+    drop(store);
+    fs::remove_file(directory.path().join("outbox/2")).unwrap();
+    assert_eq!(open().content().refused.list(), []);
+}
+
 /// Returns a typical sequence of a device's writes.
 fn sample_writes() -> Vec<Vec<Entry>> {
     let resuming = DeviceRecord::Resuming { incarnation: Incarnation(1), session: SessionId(9) };
