@@ -52,6 +52,8 @@ use crate::supervisor::Supervisor;
 
 /// The size of [`DeviceServer::read_ahead`].
 pub(crate) const READ_AHEAD_BYTES_MAX: u64 = 32 << 20;
+/// The number of deliveries through a proxy from which a message evidently blocks its device.
+const BLOCKING_DELIVERIES: u8 = 7;
 
 /// State shared by all connections of the device listeners.
 #[derive(Debug)]
@@ -100,6 +102,14 @@ pub(crate) struct DeviceServer {
     pub(crate) count: Arc<ConnectionCount>,
     /// The time after which a device that reads nothing is disconnected.
     pub(crate) write_stall: Duration,
+}
+
+impl DeviceServer {
+    /// Returns whether a connection is a proxy's, whose close does not show what its client has read.
+    fn distrusts_close(&self, origin: &core_connection::ClientOrigin, has_proxied_request: bool) -> bool {
+        let is_proxied = has_proxied_request || origin.has_proxy_header || origin.listener.behind_proxy;
+        is_proxied && !self.counts_proxied_deliveries
+    }
 }
 
 /// Starts the device listeners and the tasks that move devices to peer gateways.

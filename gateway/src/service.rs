@@ -451,7 +451,7 @@ impl Service {
             ack_timeout: Duration::from_secs(config.mqtt.ack_seconds_max.into()),
             origins: config.http.origins.clone(),
             keeps_trace_context: config.http.trace_context,
-            counts_proxied_deliveries: config.http.count_proxied_deliveries,
+            counts_proxied_deliveries: config.devices.count_proxied_deliveries,
             wills: Notify::new(),
             names: device::AddressingRules::from_config(config),
             bodies: bodies.clone(),

@@ -42,7 +42,6 @@ pub(crate) enum IncidentKind {
     UnwrittenBody,
     RepeatedOrder,
     OutrankedPut,
-    UnsettledBehindProxy,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -456,9 +456,9 @@ impl<'a> Connection<'a> {
             core.send(Lane::Control, Command::Device(DeviceCommand::Download(enable))).await?;
         }
         if let Some(device) = self.device
-            && self.transport.state_machine.clears_failures()
+            && self.transport.state_machine.retracts_failure()
         {
-            core.send(Lane::Control, Command::Session(SessionCommand::ClearFailures { device })).await?;
+            core.send(Lane::Control, Command::Session(SessionCommand::RetractFailure { device })).await?;
         }
         Ok(())
     }

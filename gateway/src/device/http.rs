@@ -27,7 +27,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 pub(super) use messages::body_path;
-pub(super) use proxies::blocking_problem;
 pub(super) use routes::router;
 
 pub(super) use self::headers::MediaType;
@@ -126,7 +125,7 @@ pub(super) async fn serve(
                 server.stop.run_until_cancelled(serving).await.unwrap_or(Ok(()))
             }
         };
-        if connection.receipt.is_confirmed() {
+        if connection.receipt.is_confirmed() && !server.distrusts_close(&connection.origin, false) {
             connection.on_response_read(&server).await;
         }
         if let Err(error) = outcome {

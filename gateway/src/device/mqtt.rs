@@ -8,6 +8,7 @@ mod description;
 mod hold;
 mod in_flight;
 mod inbound;
+mod link_probe;
 mod notice;
 mod publish;
 mod reason;
@@ -95,7 +96,7 @@ pub(super) async fn serve(
             handshake::accept(&server, conn, accepted, listener, Bytes::new()).await
         {
             let mut wire = PacketStream::new(pipe, server.write_stall);
-            wire.is_proxied = origin.listener.behind_proxy;
+            wire.is_proxied = server.distrusts_close(&origin, false);
             run_connection(&server, &core, wire, origin, pending_login).await;
         }
     }
@@ -133,7 +134,7 @@ async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: ClientOri
         server.traffic.pending_logins.register(conn, false),
     );
     let mut wire = PacketStream::new(pipe, server.write_stall).over_websocket();
-    wire.is_proxied = is_proxied && !server.counts_proxied_deliveries;
+    wire.is_proxied = server.distrusts_close(&origin, is_proxied);
     run_connection(&server, &core, wire, origin, pending_login).instrument(span).await;
 }
 
@@ -184,6 +185,11 @@ async fn run_connection(
             () = core.wait_for_journal_failure() => Err(Failure::Recovery.into()),
             outcome = run => outcome,
         };
+        if wire.has_failed_probe() {
+            // The barrier shows whether the core has stopped.
+            let _ =
+                core_conn.send_session_command(SessionCommand::ClearFailures { device: device.name() }).await;
+        }
         // The next connection must not overtake this one's last commands. If the core has stopped, none are
         // pending.
         let _ = core_conn.barrier().await;
@@ -342,7 +348,7 @@ async fn accept<'a>(
         && wire.is_proxied
         && core_conn.core.query(move |core| core.has_suspect(&id.name())).await?
     {
-        wire.request_receipt();
+        wire.probe_link();
     }
     session.start(core_conn, wire, after_durable, with_window).await?;
     Ok(session)

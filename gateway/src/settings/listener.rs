@@ -164,7 +164,7 @@ impl Config {
             format!("listener {name:?}: identity applies only to MQTT clients")
         } else if *protocol == DeviceProtocol::Native && listener.behind_proxy {
             format!(
-                "listener {name:?}: behind_proxy applies only to MQTT and HTTP; native devices send clear_failures"
+                "listener {name:?}: behind_proxy applies only to MQTT and HTTP; native devices need no setting"
             )
         } else {
             return None;

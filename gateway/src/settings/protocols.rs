@@ -61,8 +61,6 @@ section! {
         origins: Vec<String> = Vec::new();
         /// Whether the W3C trace headers of a put become message properties.
         trace_context: bool = false;
-        /// Whether a delivery counts towards `deliveries_max` once a proxy has read it.
-        count_proxied_deliveries: bool = false;
         /// The URL at which MQTT devices fetch long messages. If empty, their notices have the listener's address.
         public_url: Option<BaseUrl> = None;
     }

@@ -223,6 +223,8 @@ section! {
         /// Delivery limit: a message that its device receives this many times without acknowledging it is
         /// dead-lettered with reason 2362; 0 means no limit.
         deliveries_max: u32 = 10, in 0..=100;
+        /// Whether a delivery counts towards `deliveries_max` once a proxy has read it.
+        count_proxied_deliveries: bool = false;
         /// Delivery order: "priority" or "fifo".
         order: DeliveryOrder = DeliveryOrder::Priority;
         /// The topic layout for MQTT devices: "devices" or "telemetry".

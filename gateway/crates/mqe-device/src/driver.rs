@@ -111,6 +111,8 @@ pub(super) struct Driver<S> {
     needs_reset: bool,
     /// Whether this connection has left a decision to the application, or has loaded a download.
     is_at_risk: bool,
+    /// Whether this run has answered a WELCOME, and so has told the gateway how the previous one ended.
+    has_resumed: bool,
     /// Whether `options.token` has changed since the latest connection was made.
     has_new_token: bool,
     /// The number of stored messages delivered to the application since the device was opened.
@@ -189,6 +191,7 @@ impl<S: DeviceStore> Driver<S> {
             undecided: BTreeMap::new(),
             needs_reset: false,
             is_at_risk: false,
+            has_resumed: false,
             has_new_token: false,
             delivered_count,
             drained: false,
@@ -240,7 +243,10 @@ impl<S: DeviceStore> Driver<S> {
             let timeout = self.protocol.poll_timeout().map(Instant::from_std);
             tokio::select! {
                 command = self.commands.recv() => match command {
-                    None => return Ok(()),
+                    None => {
+                        Box::pin(self.close()).await;
+                        return Ok(());
+                    }
                     Some(command) => self.handle_commands(*command),
                 },
                 event = self.link.event(&mut self.output) => self.handle_link(event),
@@ -279,7 +285,7 @@ impl<S: DeviceStore> Driver<S> {
                 if std::mem::take(&mut self.has_new_token) {
                     self.reset_protocol();
                 }
-                self.protocol.set_clears_failures(!self.may_have_crashed_on_message());
+                self.protocol.set_retracts_failure(!self.may_have_crashed_on_message());
                 self.protocol.connected(now());
             }
             LinkEvent::Broken(error) => self.on_disconnect(error.to_string(), None),
@@ -457,6 +463,7 @@ impl<S: DeviceStore> Driver<S> {
                             increment(&self.options.counts.confirmed, uids.len());
                         }
                         DeviceRecord::RefusalAnswered { .. } => increment(&self.options.counts.refused, 1),
+                        DeviceRecord::Resuming { .. } => self.has_resumed = true,
                         _ => {}
                     }
                 }

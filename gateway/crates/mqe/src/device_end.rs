@@ -158,7 +158,7 @@ pub struct Device {
     pending_get: Option<RequestId>,
     should_get: bool,
     early_get: bool,
-    clears_failures: bool,
+    retracts_failure: bool,
     /// Puts that are not yet durable in the device's store.
     unpersisted_puts: BTreeSet<Sequence>,
     /// Puts whose outcome is not yet durable in the device's store. They still count against the credit.
@@ -206,7 +206,7 @@ impl Device {
             refusals_sent: BTreeSet::new(),
             pending_get: None,
             early_get: false,
-            clears_failures: false,
+            retracts_failure: false,
             unpersisted_puts: BTreeSet::new(),
             unpersisted_outcomes: BTreeSet::new(),
             highest_sent: Sequence(0),
@@ -226,8 +226,8 @@ impl Device {
 
     /// Sets whether the next HELLO states that no unsettled message has made the device fail.
     #[doc(hidden)]
-    pub fn set_clears_failures(&mut self, clears_failures: bool) {
-        self.clears_failures = clears_failures;
+    pub fn set_retracts_failure(&mut self, retracts_failure: bool) {
+        self.retracts_failure = retracts_failure;
     }
 
     /// Starts a new connection. Any previous connection is abandoned, and its unprocessed input is discarded
@@ -676,7 +676,7 @@ impl Device {
             Frame::Hello(hello) => {
                 let extras = HelloExtras {
                     download_bytes: self.downloads.threshold,
-                    clears_failures: self.clears_failures,
+                    retracts_failure: self.retracts_failure,
                 };
                 hello.to_bytes_with_extras(self.id, extras, request)
             }

@@ -100,7 +100,7 @@ pub(crate) struct HelloExtras {
     /// The length above which the device downloads a message, if it can.
     pub(crate) download_bytes: Option<u32>,
     /// Whether the device states that no unsettled message has made it fail.
-    pub(crate) clears_failures: bool,
+    pub(crate) retracts_failure: bool,
 }
 
 /// Omits the token.
@@ -159,7 +159,7 @@ impl Hello {
     pub(crate) fn decode_extras(frame: &[u8]) -> HelloExtras {
         HelloExtras {
             download_bytes: body::extra_field(frame, "download_bytes"),
-            clears_failures: body::extra_field(frame, "clear_failures") == Some(1),
+            retracts_failure: body::extra_field(frame, "retract_failure") == Some(1),
         }
     }
 

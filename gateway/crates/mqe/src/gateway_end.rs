@@ -210,10 +210,10 @@ impl DeviceConnection {
         self.extras.download_bytes
     }
 
-    /// Returns whether the last HELLO has `clear_failures`.
+    /// Returns whether the last HELLO has `retract_failure`.
     #[doc(hidden)]
-    pub fn clears_failures(&self) -> bool {
-        self.extras.clears_failures
+    pub fn retracts_failure(&self) -> bool {
+        self.extras.retracts_failure
     }
 
     /// Sets `put_bytes_max` for WELCOME.

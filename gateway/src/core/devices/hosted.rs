@@ -58,6 +58,10 @@ pub(crate) enum SessionCommand {
     FailedDelivery { device: DeviceName, uid: Uid },
     /// See [`mqe::area::Area::clear_failed_deliveries`].
     ClearFailures { device: DeviceName },
+    /// See [`mqe::area::Area::retract_failed_delivery`].
+    RetractFailure { device: DeviceName },
+    /// See [`mqe::area::Area::set_blocked`].
+    Blocked { device: DeviceName, uid: Uid },
     /// Responds with the position at which the connection's earlier commands are durable.
     Position { responder: oneshot::Sender<Position> },
     /// Counts the delivery that an MQTT client left unsettled. See [`mqe::area::Area::count_ignored_delivery`].
@@ -146,6 +150,11 @@ impl Devices {
             SessionCommand::ClearFailures { device } => {
                 stores.area.clear_failed_deliveries(&device, &mut turn.batch);
             }
+            SessionCommand::RetractFailure { device } => {
+                let limit = deliveries_max(&device, placement, stores);
+                stores.area.retract_failed_delivery(&device, limit, &mut turn.batch);
+            }
+            SessionCommand::Blocked { device, uid } => stores.area.set_blocked(&device, uid),
             SessionCommand::Position { responder } => reply(responder, storage.position(turn)),
             SessionCommand::IgnoredDelivery { device, uid } => {
                 let limit = deliveries_max(&device, placement, stores);

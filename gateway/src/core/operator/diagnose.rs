@@ -165,7 +165,7 @@ impl Core {
         let text = format!(
             "message {id} is sent again and again without being confirmed, and later ones wait for it; {outlook}"
         );
-        let clause = format!("; `messages remove {name} {id} --force` removes it now");
+        let clause = format!("; `messages remove {name} {id} --force` removes it now, without a dead letter");
         found.obstacle("unconfirmed", Advice::new(text, &clause));
     }
 

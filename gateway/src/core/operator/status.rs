@@ -158,7 +158,7 @@ impl Core {
         report.add_problems(ProblemKind::Exit, self.copies.problem());
         report.add_problems(ProblemKind::Parked, self.unroutable_parked_problem());
         report.problems.extend(self.presence.presence_problem(&self.stores));
-        report.problems.extend(super::stopped::stopped_problem(&self.stores));
+        report.problems.extend(super::stopped::problems(&self.stores));
         report.problems.extend(self.tracking_problems());
         report.problems.extend(self.version_problems(stuck));
         add_channel_status(&mut report, &self.stores);

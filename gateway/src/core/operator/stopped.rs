@@ -1,4 +1,4 @@
-//! Reports the devices whose libraries have stopped, in `status` and `devices show`.
+//! Reports the devices whose libraries have stopped or that a message blocks, in `status` and `devices show`.
 
 use mqe::DeviceName;
 
@@ -9,14 +9,27 @@ use crate::schema::{DeviceDiagnosis, human};
 const EXAMPLES_MAX: usize = 3;
 const CAUSE: &str = "a database was restored or copied, or two programs use one id";
 
-pub(super) fn stopped_problem(stores: &Stores) -> Option<String> {
+pub(super) fn problems(stores: &Stores) -> impl Iterator<Item = String> {
+    let stopped = name_devices(stores, stores.area.stopped_devices()).map(|(devices, first)| {
+        format!(
+            "the library has stopped at {devices}, because {CAUSE}; see `mqe-gateway devices show {first}`"
+        )
+    });
+    let blocked = name_devices(stores, stores.area.blocked_devices()).map(|(devices, first)| {
+        format!(
+            "a message is sent again and again to {devices} without being settled, and later ones wait; a proxy hides \
+             whether the program or the link fails; see `mqe-gateway devices show {first}`"
+        )
+    });
+    stopped.into_iter().chain(blocked)
+}
+
+/// Returns the number of devices with some examples, and the id of the first.
+fn name_devices(stores: &Stores, mut names: impl Iterator<Item = DeviceName>) -> Option<(String, String)> {
     let id = |name: DeviceName| stores.distinct_id(&name).unwrap_or_else(|| name.to_string());
-    let examples = Vec::from_iter(stores.area.stopped_devices().take(EXAMPLES_MAX).map(id));
-    let first = examples.first()?;
-    let devices = human::devices(stores.area.stopped_devices().count() as u64, &examples);
-    Some(format!(
-        "the library has stopped at {devices}, because {CAUSE}; see `mqe-gateway devices show {first}`"
-    ))
+    let examples = Vec::from_iter(names.by_ref().take(EXAMPLES_MAX).map(id));
+    let first = examples.first()?.clone();
+    Some((human::devices((examples.len() + names.count()) as u64, &examples), first))
 }
 
 pub(super) fn diagnose_stopped(name: &DeviceName, stores: &Stores, found: &mut DeviceDiagnosis) {

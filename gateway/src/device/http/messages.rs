@@ -22,11 +22,12 @@ use sha2::{Digest, Sha256};
 use super::Connection;
 use super::headers::TRACE_CONTEXT;
 use super::problem::Problem;
-use super::proxies::{blocking_problem, fit_headers};
+use super::proxies::fit_headers;
 use super::range::{BodyRequest, Selection};
 use super::routes::Device;
 use super::session::{Call, Delivery, MessagePoll, REQUESTS_MAX, Reply, too_many_requests, unavailable};
-use crate::core::{Command, DownloadSource, IncidentKind, Lane, MemoryPermit, RefusedAction};
+use crate::core::{Command, DownloadSource, Lane, MemoryPermit, RefusedAction, SessionCommand};
+use crate::device::BLOCKING_DELIVERIES;
 use crate::device::download::{Chunk, Download, DownloadError, Opened};
 use crate::device::metadata::Metadata;
 use crate::device::text::DevicePayload;
@@ -110,16 +111,16 @@ pub(super) async fn next(
 
         let fits = fit_headers(&headers, response.headers_mut());
         // A proxy that does not show itself refuses long headers too.
-        if (device.is_proxied || !fits)
+        if (device.is_proxied || connection.origin.has_proxy_header || !fits)
             && !request.is_resumption()
-            && let Some(problem) = blocking_problem(device.id, &head)
+            && head.deliveries >= BLOCKING_DELIVERIES
         {
             if device.is_proxied && !fits {
                 drop(response);
                 reject_long_headers(&device, head.uid).await?;
                 continue;
             }
-            report_unsettled(&device, problem).await;
+            report_blocking(&device, head.uid).await;
         }
         // Do not count the first delivery, because that would cost a write for every message.
         let may_count = head.resent && has_end && device.infers_failures;
@@ -128,10 +129,10 @@ pub(super) async fn next(
     }
 }
 
-async fn report_unsettled(device: &Device, problem: String) {
-    let incident = Command::Incident { kind: IncidentKind::UnsettledBehindProxy, problem };
+async fn report_blocking(device: &Device, uid: Uid) {
+    let command = Command::Session(SessionCommand::Blocked { device: device.id.name(), uid });
     // A core that has stopped has no status.
-    _ = device.sessions.server.core.connection().send(Lane::Control, incident).await;
+    _ = device.sessions.server.core.connection().send(Lane::Control, command).await;
 }
 
 /// Makes a message a dead letter whose headers a proxy evidently refuses, so that it blocks no later one.

@@ -1,16 +1,12 @@
 //! Detects requests that come through an HTTP proxy, and fits response headers to its buffer (http.md#proxies).
 
 use axum::http::{HeaderMap, Version, header};
-use mqe::DeviceId;
-use mqe::frame::MessageHead;
 
 use super::headers::{TRACE_CONTEXT, prefers};
 use crate::settings::DeviceListener;
 
 /// The headers by which a proxy shows itself. nginx adds none by default, but speaks HTTP/1.0 before version 1.29.7.
 const PROXY_HEADERS: [&str; 4] = ["via", "forwarded", "x-forwarded-for", "x-real-ip"];
-/// The number of deliveries through a proxy from which a message evidently blocks its device.
-const BLOCKING_DELIVERIES: u8 = 7;
 /// The length of a message's headers that fits nginx's default buffer of 4 KiB, together with the listener's own.
 const HEADER_BYTES_MAX: usize = 3_840;
 /// The longest content type that a response with separate properties has.
@@ -23,18 +19,6 @@ pub(super) fn is_proxied(listener: &DeviceListener, version: Version, headers: &
     listener.behind_proxy
         || version == Version::HTTP_10
         || PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name))
-}
-
-/// Returns a problem for `status` if a message blocks a device behind a proxy, where the delivery limit cannot tell a failing
-/// program from a broken link.
-pub(in crate::device) fn blocking_problem(id: DeviceId, head: &MessageHead) -> Option<String> {
-    (head.deliveries >= BLOCKING_DELIVERIES).then(|| {
-        format!(
-            "device {id} gets message {} again and again without settling it, and later ones wait; a proxy hides \
-             whether its program or its link fails; see `mqe-gateway devices show {id}`",
-            head.uid.id
-        )
-    })
 }
 
 /// Replaces long properties with their length, if the client can fetch them. Returns whether a proxy can pass the headers on.

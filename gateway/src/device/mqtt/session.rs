@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use mq_wire::Reason;
 use mqe::area::{InFlightSlot, SessionAction, SessionSnapshot};
 use mqe::frame::{self, ErrorCode, Frame, PutOutcome};
-use mqe::{DeviceMessage, RequestId, digest};
+use mqe::{DeviceMessage, RequestId, Uid, digest};
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, Disconnect, DisconnectReasonCode, Packet, PublishAck, PublishAckReason};
 use store::{Id, Position};
@@ -83,6 +83,8 @@ pub(super) struct Session<'a> {
     /// The device's newer connections that wait for this one to catch up, and the time at which the newest
     /// began to wait.
     takeover_waiters: Option<(Vec<TakeoverWaiter>, Instant)>,
+    /// A message that blocks the client, until the core is told.
+    blocking: Option<Uid>,
     /// The time until which reads are paused, because the client exceeded its request rate.
     paused_until: Option<Instant>,
     /// The result to close the connection with, once every publication already read has an outcome or is
@@ -121,6 +123,7 @@ impl<'a> Session<'a> {
             subscription_update: None,
             read_ahead: ReadAhead::default(),
             unreadable: BTreeSet::new(),
+            blocking: None,
             correlations: CorrelationCache::default(),
             in_flight: InFlight::new(joined.slots, now),
             inbound: InboundPublishes::new(
@@ -410,6 +413,11 @@ impl<'a> Session<'a> {
     ) -> Result<(), Stopped> {
         for (kind, problem) in std::mem::take(&mut self.incidents) {
             core_conn.core.send(Lane::Control, Command::Incident { kind, problem }).await?;
+        }
+        if let Some(uid) = self.blocking.take() {
+            core_conn
+                .send_session_command(SessionCommand::Blocked { device: self.topics.id.name(), uid })
+                .await?;
         }
         if let Some((action, detail)) = self.last_refusal.take() {
             core_conn

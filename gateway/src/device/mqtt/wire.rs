@@ -19,6 +19,7 @@ use rmqtt_codec::version::{ProtocolVersion, VersionCodec};
 use rmqtt_codec::{v3, v5};
 use tokio_util::codec::{Decoder, Encoder};
 
+use super::link_probe::LinkProbe;
 use super::reason::{self, MqttError};
 use super::syntax::{self, CONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, packet_lengths};
 use super::websocket::Framing;
@@ -63,6 +64,7 @@ pub(super) struct PacketStream {
     is_write_closed: bool,
     /// Whether the socket is a proxy's, and its close is no evidence of what the client has read.
     pub(super) is_proxied: bool,
+    probe: LinkProbe,
 }
 
 impl PacketStream {
@@ -71,6 +73,7 @@ impl PacketStream {
             pipe,
             framing: None,
             is_proxied: false,
+            probe: LinkProbe::None,
             codec: Codec::Unknown,
             input: BytesMut::new(),
             output: BytesMut::new(),
@@ -130,6 +133,7 @@ impl PacketStream {
             return Err(Failure::Closed);
         }
         let bytes = self.pipe.read().await?.ok_or(Failure::Closed)?;
+        self.probe.on_read();
         let before = self.input.len();
         match &mut self.framing {
             Some(framing) => framing.decode(&bytes, &mut self.input).map_err(io::Error::other)?,
@@ -146,32 +150,35 @@ impl PacketStream {
     /// Returns whether the client had read everything when it closed the connection. Call it after a failed
     /// read.
     pub(super) fn peer_read_all_output(&self, failure: &Failure) -> bool {
-        matches!(failure, Failure::Closed) && !self.has_close_frame() && self.has_output_arrived()
+        matches!(failure, Failure::Closed)
+            && (!self.is_proxied || self.probe.explains_close())
+            && !self.has_close_frame()
+            && self.has_output_arrived()
     }
 
     /// Returns whether a client that has announced its departure has read everything. Waits briefly for it to close
     /// its socket, because only a reset reveals unread output.
     pub(super) async fn departing_peer_read_all_output(&mut self) -> bool {
+        if self.is_proxied && !self.probe.explains_departure() {
+            return false;
+        }
         let end = tokio::time::timeout(RESET_TIME_MAX, self.read()).await;
         !matches!(end, Ok(Err(Failure::Socket(_)))) && self.has_output_arrived()
     }
 
     fn has_output_arrived(&self) -> bool {
-        let has_receipt = self.framing.as_ref().is_some_and(|framing| framing.has_receipt());
-        (has_receipt || !self.is_proxied) && !self.is_write_closed && self.pipe.peer_read_all_output()
+        !self.is_write_closed && self.pipe.peer_read_all_output()
     }
 
-    /// Asks a WebSocket client behind a proxy to confirm the delivery that was just added. It skips half of them at random,
-    /// because Paho for Java disconnects at a ping, and would otherwise never get the message.
-    pub(super) fn request_receipt(&mut self) {
-        let mut coin = [0];
-        if self.is_proxied
-            && let Some(framing) = &mut self.framing
-            && crate::system::random(&mut coin).is_ok()
-            && coin[0].is_multiple_of(2)
-        {
-            framing.request_receipt(self.output.len());
+    /// Behind a proxy, may probe the link with the delivery that was just added.
+    pub(super) fn probe_link(&mut self) {
+        if self.is_proxied {
+            self.probe = LinkProbe::plan(self.output.len());
         }
+    }
+
+    pub(super) fn has_failed_probe(&self) -> bool {
+        self.probe == LinkProbe::Broken
     }
 
     /// Returns the number of written bytes that have not reached the client, or `None` if there are none.
@@ -285,10 +292,8 @@ impl PacketStream {
     /// Adds a packet to the output. Returns false if it is too large for the client, even without its reason
     /// string.
     pub(super) fn send(&mut self, mut packet: Packet) -> bool {
-        if let Some(framing) = &mut self.framing
-            && matches!(packet, Packet::Publish(_) | Packet::PublishRelease(_))
-        {
-            framing.begin_delivery();
+        if matches!(packet, Packet::Publish(_) | Packet::PublishRelease(_)) && !self.has_failed_probe() {
+            self.probe = LinkProbe::None;
         }
         if let Some((first_byte, id)) = short_form(&packet) {
             let [high, low] = id.get().to_be_bytes();
@@ -349,6 +354,7 @@ impl PacketStream {
 
     pub(super) fn discard_output(&mut self) {
         self.output.clear();
+        self.probe = LinkProbe::None;
     }
 
     /// Closes the connection. `is_final` means that the client has sent DISCONNECT, so no more input is due.
@@ -365,14 +371,23 @@ impl PacketStream {
         }
         self.pipe.close().await;
     }
-}
 
-impl ProtocolOutput for PacketStream {
-    async fn flush(&mut self) -> io::Result<()> {
-        let mut bytes: Bytes = std::mem::take(&mut self.output).freeze();
-        if let Some(framing) = &mut self.framing {
-            bytes = framing.encode(&bytes);
+    fn frame(&mut self, bytes: Bytes) -> Bytes {
+        match &mut self.framing {
+            Some(framing) => framing.encode(&bytes),
+            None => bytes,
         }
+    }
+
+    async fn write_with_probe(&mut self, delivery: Bytes, delay: Duration) -> io::Result<()> {
+        let mut bytes = self.frame(delivery);
+        let last = bytes.split_off(bytes.len() - 1);
+        self.write(bytes).await?;
+        self.probe = LinkProbe::run(&mut self.pipe, delay).await;
+        self.write(last).await
+    }
+
+    async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         if bytes.is_empty() || self.is_write_closed {
             return Ok(());
         }
@@ -382,6 +397,19 @@ impl ProtocolOutput for PacketStream {
         };
         self.is_write_closed = written.as_ref().is_err_and(is_closed_by_peer);
         if self.is_write_closed { Ok(()) } else { written }
+    }
+}
+
+impl ProtocolOutput for PacketStream {
+    async fn flush(&mut self) -> io::Result<()> {
+        let mut bytes: Bytes = std::mem::take(&mut self.output).freeze();
+        if let LinkProbe::Due { end, delay } = self.probe {
+            self.probe = LinkProbe::None;
+            // Boxed to keep an idle connection's task small.
+            Box::pin(self.write_with_probe(bytes.split_to(end), delay)).await?;
+        }
+        let bytes = self.frame(bytes);
+        self.write(bytes).await
     }
 }
 

@@ -183,6 +183,7 @@ impl Scenario {
         }
         if scenario.has(BrokenLinks) && scenario.messages.len().is_multiple_of(11) {
             scenario.features.insert(Proxy);
+            scenario.exit_settings.push_str("behind_proxy = true\n");
         }
         if scenario.versions().next().is_some() {
             scenario.features.extend(scenario.messages.len().is_multiple_of(3).then_some(Rollbacks));
@@ -268,9 +269,11 @@ impl Scenario {
         self.has(Downloads) && device != MEMBERS
     }
 
-    /// Returns whether a device's messages pass a proxy, and it tells the gateway of its crashes as the libraries do.
+    /// Returns whether a device's messages pass a proxy. Over HTTP and the native protocol, it tells the gateway of its
+    /// crashes as the libraries do.
     pub(super) fn is_behind_proxy(&self, device: usize) -> bool {
-        self.has(Proxy) && self.devices[device].mqtt().is_none() && !self.devices[device].has_two_receivers()
+        let acknowledges = self.devices[device].mqtt().is_none_or(|client| client.qos > 0);
+        self.has(Proxy) && acknowledges && !self.devices[device].has_two_receivers()
     }
 
     pub(super) fn is_download(&self, message: usize) -> bool {

@@ -41,7 +41,7 @@ fn only_a_reported_failure_counts_behind_a_proxy() {
         for _ in 0..7 {
             assert_eq!(next().body, "poison");
         }
-        service.wait_until_problem("again and again without settling it");
+        service.wait_until_problem("again and again to 1 device (DEV-1)");
         for _ in 0..2 {
             let failed = format!("POST messages/{}/failed", next().header("mq-uid"));
             assert_eq!(call(&service, &failed, headers, "").status, 204);
@@ -53,7 +53,7 @@ fn only_a_reported_failure_counts_behind_a_proxy() {
 
 #[test]
 fn device_that_reports_its_failures_is_judged_by_nothing_else() {
-    let service = start("[devices]\ndeliveries_max = 2\n[http]\ncount_proxied_deliveries = true\n");
+    let service = start("[devices]\ndeliveries_max = 2\ncount_proxied_deliveries = true\n");
     for headers in [&[REPORTS][..], &[REPORTS, VIA]] {
         send(&service, "DEV_1", &["poison"]);
         let next = || call(&service, "GET messages/next", headers, "");
@@ -70,7 +70,7 @@ fn device_that_reports_its_failures_is_judged_by_nothing_else() {
 
 #[test]
 fn setting_counts_the_deliveries_that_a_proxy_has_read() {
-    let service = start("[devices]\ndeliveries_max = 2\n[http]\ncount_proxied_deliveries = true\n");
+    let service = start("[devices]\ndeliveries_max = 2\ncount_proxied_deliveries = true\n");
     send(&service, "DEV_1", &["poison", "after"]);
     let next = || call(&service, "GET messages/next", &[VIA], "").body;
     wait::until("the next message", Duration::from_secs(60), || (next() == "after").then_some(()));

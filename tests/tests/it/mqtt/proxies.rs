@@ -17,16 +17,16 @@ use crate::run_tool;
 const LIMIT: &str = "[devices]\ndeliveries_max = 2\n";
 /// Far more deliveries than the limit allows.
 const BREAKS: usize = 16;
-/// Half of a suspect's deliveries ask for a receipt, so this many leave nothing to chance.
+/// Half of a suspect's deliveries probe the link, so this many leave nothing to chance.
 const CRASHES_MAX: usize = 80;
 const BINARY: u8 = 0x82;
-const PING: u8 = 0x89;
-const PONG: u8 = 0x8A;
 const UPGRADE: &str = "GET /mqtt HTTP/1.1\r\nHost: gateway\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
     Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n";
 
 struct Nginx {
     tcp: SocketAddr,
+    /// Like `tcp`, with a PROXY header from the address 127.0.0.9.
+    tcp_with_header: SocketAddr,
     websocket: SocketAddr,
     _process: Process,
 }
@@ -35,11 +35,16 @@ impl Nginx {
     fn start(service: &Service) -> Self {
         tools::require_programs(&["nginx"]);
         let tcp = free_address();
+        let tcp_with_header = free_address();
+        let mqtt = service.mqtt();
         let websocket = free_address();
         let config = format!(
             "load_module /usr/lib/nginx/modules/ngx_stream_module.so;
             daemon off; master_process off; pid nginx.pid; events {{}}
-            stream {{ server {{ listen {tcp}; proxy_pass {}; }} }}
+            stream {{
+                server {{ listen {tcp}; proxy_pass {mqtt}; }}
+                server {{ listen {tcp_with_header}; proxy_pass {mqtt}; proxy_bind 127.0.0.9; proxy_protocol on; }}
+            }}
             http {{
                 access_log off; client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp;
                 scgi_temp_path tmp; uwsgi_temp_path tmp;
@@ -50,26 +55,26 @@ impl Nginx {
                 proxy_set_header X-Forwarded-For $remote_addr;
                 server {{ listen {websocket}; location / {{ proxy_pass http://{}; }} }}
             }}",
-            service.mqtt(),
             service.http()
         );
         std::fs::write(service.folder().join("nginx.conf"), config).unwrap();
         let process =
             spawn(service, "nginx -e stderr -c nginx.conf -p", &[service.folder().to_str().unwrap()]);
-        for address in [tcp, websocket] {
+        for address in [tcp, tcp_with_header, websocket] {
             wait::until("nginx", TIMEOUT, || TcpStream::connect(address).ok());
         }
-        Self { tcp, websocket, _process: process }
+        Self { tcp, tcp_with_header, websocket, _process: process }
     }
 }
 
-fn read_through(stream: &mut TcpStream, end: &[u8]) {
+fn read_through(stream: &mut TcpStream, end: &[u8]) -> Vec<u8> {
     let mut input = Vec::new();
     while !input.ends_with(end) {
         let mut byte = [0];
         stream.read_exact(&mut byte).unwrap();
         input.extend(byte);
     }
+    input
 }
 
 fn frame(first: u8, data: &[u8]) -> Vec<u8> {
@@ -100,10 +105,6 @@ fn crash_at_release(nginx: &Nginx) {
         stream.read_exact(&mut head).unwrap();
         let mut data = vec![0; head[1].into()];
         stream.read_exact(&mut data).unwrap();
-        if head[0] == PING {
-            stream.write_all(&frame(PONG, &data)).unwrap();
-            continue;
-        }
         input.extend(data);
         match input[..] {
             [.., high, low, b'b', b'a', b'd'] => {
@@ -125,25 +126,35 @@ fn receive_with_paho(service: &Service, nginx: &Nginx) -> String {
 
 #[suite::tools]
 #[test]
-fn broken_link_is_no_failed_delivery_but_is_named() {
-    for (settings, is_websocket) in [("[mqtt]\nbehind_proxy = true\n", false), ("", true)] {
+fn broken_link_is_no_failed_delivery_but_is_named_while_it_blocks() {
+    type Address = fn(&Nginx) -> SocketAddr;
+    let cases: [(&str, Address); 3] = [
+        ("[mqtt]\nbehind_proxy = true\n", |nginx| nginx.tcp),
+        ("[mqtt]\nproxies = ['127.0.0.9']\n", |nginx| nginx.tcp_with_header),
+        ("", |nginx| nginx.websocket),
+    ];
+    for (settings, address) in cases {
         let service = start(&format!("{LIMIT}{settings}"));
         let nginx = Nginx::start(&service);
         drop(Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce));
         send(&service, "DEV1", &["order"]);
         for _ in 0..BREAKS {
-            let proxy = if is_websocket { nginx.websocket } else { nginx.tcp };
-            read_through(&mut resume(proxy, is_websocket), b"ord");
+            read_through(&mut resume(address(&nginx), address(&nginx) == nginx.websocket), b"ord");
         }
-        service.wait_until_problem("again and again without settling it");
-        assert_eq!(receive_with_paho(&service, &nginx), "order");
+        service.wait_until_problem("again and again to 1 device (DEV1)");
+
+        let mut direct = resume(service.mqtt(), false);
+        let mut input = read_through(&mut direct, b"order");
+        input.truncate(input.len() - b"order".len());
+        direct.write_all(&[&[0x40, 2], &input[input.len() - 2..]].concat()).unwrap();
+        wait::until("a healthy status", TIMEOUT, || service.problems().is_empty().then_some(()));
     }
 }
 
 #[suite::tools]
 #[test]
 fn message_that_crashes_a_websocket_client_becomes_a_dead_letter() {
-    for settings in ["", "[http]\ncount_proxied_deliveries = true\n"] {
+    for settings in ["", "count_proxied_deliveries = true\n"] {
         let service = start(&format!("{LIMIT}{settings}"));
         let nginx = Nginx::start(&service);
         drop(Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce));
@@ -156,13 +167,13 @@ fn message_that_crashes_a_websocket_client_becomes_a_dead_letter() {
 #[suite::tools]
 #[test]
 fn crash_at_a_repeated_release_counts() {
-    let service = start("[devices]\ndeliveries_max = 100\n");
+    let service = start("");
     let nginx = Nginx::start(&service);
     drop(Client::connect_and_subscribe(&service, "DEV1", QoS::ExactlyOnce));
     send(&service, "DEV1", &["bad"]);
-    for _ in 0..CRASHES_MAX {
+    let is_counted = |_| {
         crash_at_release(&nginx);
-    }
-    let details = run_tool(&service, &["devices", "show", "DEV1"]);
-    assert!(details.contains("and has had") && !details.contains("has had 0"), "{details}");
+        run_tool(&service, &["devices", "show", "DEV1"]).contains("and has had 1")
+    };
+    assert!((0..CRASHES_MAX).any(is_counted));
 }

@@ -246,8 +246,8 @@ pub(super) fn encode_hello(hello: &Hello, id: DeviceId, extras: HelloExtras, out
     if let Some(bytes) = extras.download_bytes {
         fields.put("download_bytes", Value::Long(bytes.into()));
     }
-    if extras.clears_failures {
-        fields.put("clear_failures", Value::Int(1));
+    if extras.retracts_failure {
+        fields.put("retract_failure", Value::Int(1));
     }
     fields.put("version", Value::Int(i32::from(hello.version)));
     fields.put("device", Value::Ascii(id.to_string()));

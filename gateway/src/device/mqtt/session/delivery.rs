@@ -14,9 +14,9 @@ use super::Session;
 use super::selection::AddressedMessage;
 use crate::clock;
 use crate::core::{DownloadSource, IncidentKind, RefusedAction, SessionCommand, Stopped};
+use crate::device::BLOCKING_DELIVERIES;
 use crate::device::core_connection::{CoreConnection, Failure};
 use crate::device::download::{DownloadError, Opened};
-use crate::device::http::blocking_problem;
 use crate::device::metadata::CONTENT_TYPE;
 use crate::device::mqtt::hold::DeliveryHold;
 use crate::device::mqtt::in_flight::SUSPECT_DELIVERIES;
@@ -50,10 +50,8 @@ impl Session<'_> {
             self.restart_selection();
             return self.complete_delivery(slot.packet, Some(frame::Refusal::Released));
         }
-        if wire.is_proxied
-            && let Some(problem) = blocking_problem(self.topics.id, head)
-        {
-            self.incidents.push((IncidentKind::UnsettledBehindProxy, problem));
+        if wire.is_proxied && head.deliveries >= BLOCKING_DELIVERIES {
+            self.blocking = Some(head.uid);
         }
         let payload = form.payload(&message);
         if !head.resent {
@@ -103,7 +101,7 @@ impl Session<'_> {
             return self.dead_letter(slot, head, Reason::MSG_TOO_BIG_FOR_Q, cause);
         }
         if head.deliveries >= SUSPECT_DELIVERIES {
-            wire.request_receipt();
+            wire.probe_link();
         }
         if let Some(burst) = self.topics.rules.burst {
             if self.hold.until().is_none() {

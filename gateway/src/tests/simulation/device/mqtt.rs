@@ -97,6 +97,10 @@ pub(super) async fn connect(device: &Device, client: MqttClient, notices: &Notic
                 while let Some((first, body)) = connection.next_packet() {
                     connection.handle(first, body)?;
                 }
+                // A bad link breaks at a part of a message as it does at the whole.
+                if find_tag(&connection.link.input).is_some_and(|(number, _)| device.breaks_behind_proxy(number)) {
+                    return Err(io::Error::other("the link broke behind the proxy"));
+                }
             }
             () = clock::sleep_until(connection.leave_at) => return connection.link.write(&[DISCONNECT, 0]).await,
             () = clock::sleep_until(Some(last_read + 2 * KEEP_ALIVE)) => return Err(io::Error::other("no PINGRESP")),

@@ -194,7 +194,7 @@ async fn refused_put_outlasts_a_crash_until_it_is_sent_again_or_removed() {
 }
 
 #[tokio::test]
-async fn only_a_device_that_cannot_have_crashed_on_a_message_clears_its_failures() {
+async fn only_a_device_that_cannot_have_crashed_on_a_message_retracts_a_failure() {
     for (intake, is_first_cleared) in [(ReceiveMode::Store, true), (ReceiveMode::Ask, false)] {
         let gateway = Gateway::start().await;
         let _device = Device::open(DeviceOptions { intake, ..gateway.options() }).await.unwrap();
@@ -204,7 +204,7 @@ async fn only_a_device_that_cannot_have_crashed_on_a_message_clears_its_failures
             connection.end(get, 0).await;
             // A second request shows that the session has begun.
             connection.expect_get().await;
-            assert_eq!(connection.hello.get("clear_failures").is_some(), is_cleared, "{intake:?}");
+            assert_eq!(connection.hello.get("retract_failure").is_some(), is_cleared, "{intake:?}");
         }
     }
 }
@@ -226,7 +226,7 @@ async fn next_run_knows_whether_a_message_can_have_ended_the_last() {
         for is_known in [intake == ReceiveMode::Ask, true] {
             device = open(&options, AS_FILES).await;
             connection = gateway.accept().await;
-            assert_eq!(connection.hello.get("clear_failures").is_some(), is_known, "{intake:?}");
+            assert_eq!(connection.hello.get("retract_failure").is_some(), is_known, "{intake:?}");
             connection.expect_get().await;
             assert!(device.until(DEADLINE, |status| status.ready).await.unwrap());
             stop(device).await;
@@ -243,6 +243,26 @@ async fn next_run_knows_whether_a_message_can_have_ended_the_last() {
         device.receive(DEADLINE).await.unwrap().unwrap();
         device.crash().await;
         assert!(!disk.open().content().is_safe, "{intake:?}");
+    }
+}
+
+#[tokio::test]
+async fn orderly_close_is_safe_once_every_message_is_decided() {
+    for is_decided in [false, true] {
+        let gateway = Gateway::start().await;
+        let options = DeviceOptions { intake: ReceiveMode::Ask, ..gateway.options() };
+        let mut device = Device::open(options.clone()).await.unwrap();
+        let mut connection = gateway.accept().await;
+        let get = connection.expect_get().await;
+        connection.send_whole(get, &Message::new(1, 10)).await;
+        let received = device.next(DEADLINE).await.unwrap().unwrap();
+        if is_decided {
+            device.accept(received.uid).await.unwrap();
+        }
+        stop(device).await;
+
+        let _device = Device::open(options).await.unwrap();
+        assert_eq!(gateway.accept().await.hello.get("retract_failure").is_some(), is_decided);
     }
 }
 

@@ -2,6 +2,7 @@
 //! acknowledging, or leaves in doubt (exactly-once.md#messages-that-are-never-settled). A bad network link
 //! never counts as a failure.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mq_wire::Reason;
@@ -41,6 +42,10 @@ pub(crate) struct DeliveryAttempts {
     was_released_online: bool,
     /// How often the device received the whole message and did not settle it.
     failures: u8,
+    /// Whether the latest failure is older than the latest delivery, or was taken back. Not stored.
+    is_failure_final: bool,
+    /// Whether the message keeps being sent through a proxy. Not stored.
+    is_blocking: bool,
     /// Whether a native device keeps closing its connection while this message is in flight. Not stored.
     is_suspected: bool,
     /// The remaining in-doubt time of a suspected poison message, kept so that a new connection does not
@@ -54,6 +59,7 @@ impl DeliveryAttempts {
     /// Records a new delivery, and returns the in-doubt time that remains from the previous one.
     pub(super) fn on_sent(&mut self) -> Option<Duration> {
         self.is_absent = false;
+        self.is_failure_final = true;
         self.remaining_time.take()
     }
 
@@ -120,7 +126,12 @@ impl Messages {
             let attempts = self.attempts_of(number, id);
             let failures = attempts.failures.saturating_add(1);
             let failures = if failures < limit { failures } else { EXHAUSTED };
-            self.set_attempts(number, id, DeliveryAttempts { failures, ..attempts }, commit);
+            self.set_attempts(
+                number,
+                id,
+                DeliveryAttempts { failures, is_failure_final: false, ..attempts },
+                commit,
+            );
         }
     }
 
@@ -130,6 +141,32 @@ impl Messages {
         for (id, attempts) in Vec::from_iter(failed.map(|((_, id), attempts)| (*id, *attempts))) {
             self.set_attempts(number, id, DeliveryAttempts { failures: 0, ..attempts }, commit);
         }
+    }
+
+    /// Takes back the failure of a device's last delivery, if that had one.
+    pub(crate) fn retract_failure(&mut self, number: DeviceNumber, limit: u8, commit: &mut Commit) {
+        let mut all = self.attempts.range(number.messages());
+        if let Some((&(_, id), &attempts)) = all.find(|(_, it)| it.failures > 0 && !it.is_failure_final) {
+            let failures = attempts.failures.min(limit).saturating_sub(1);
+            self.set_attempts(
+                number,
+                id,
+                DeliveryAttempts { failures, is_failure_final: true, ..attempts },
+                commit,
+            );
+        }
+    }
+
+    pub(crate) fn set_blocking(&mut self, number: DeviceNumber, id: Id) {
+        if self.mailboxes[number].is_unsettled(id) {
+            self.attempts.entry((number, id)).or_default().is_blocking = true;
+        }
+    }
+
+    /// Iterates over the devices that have such a message.
+    pub(crate) fn blocked_devices(&self) -> impl Iterator<Item = DeviceNumber> {
+        let blocking = self.attempts.iter().filter(|(_, attempts)| attempts.is_blocking);
+        BTreeSet::from_iter(blocking.map(|((number, _), _)| *number)).into_iter()
     }
 
     pub(crate) fn has_failures(&self, number: DeviceNumber) -> bool {

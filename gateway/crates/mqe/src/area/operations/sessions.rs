@@ -11,7 +11,7 @@ use store::{Batch, Commit, Id};
 
 use crate::area::Area;
 use crate::area::common::{AreaEffect, DeviceNumber, refuse, refuse_temporarily};
-use crate::area::messages::{SuspectView, Transaction, UncheckedMessage};
+use crate::area::messages::{Messages, SuspectView, Transaction, UncheckedMessage};
 use crate::area::registry::{DisconnectReason, EnrolError, Recipient};
 use crate::area::sessions::{SelectionUpdate, SessionAction, SessionParams, SessionSnapshot, Window};
 use crate::frame::{ErrorCode, Hello, Refusal, VERSION, VERSION_MIN};
@@ -244,16 +244,32 @@ impl Area {
         }
     }
 
-    /// Takes those deliveries back, because the device states that it has not failed. Behind a proxy, a broken link looks the same.
+    /// Takes all those deliveries back, because the device's link has proved to be bad.
     #[doc(hidden)]
     pub fn clear_failed_deliveries(&mut self, device: &DeviceName, batch: &mut Batch) {
-        if let Ok(&Recipient { number, .. }) = self.served(device)
-            && self.messages.has_failures(number)
-        {
-            let mut tx = Transaction::default();
-            self.messages.clear_failures(number, &mut tx);
-            self.messages.commit(tx, batch);
+        self.change_failures(device, batch, |messages, number, tx| messages.clear_failures(number, tx));
+    }
+
+    /// Takes back the one from the device's last connection, which it states did not end in a crash.
+    #[doc(hidden)]
+    pub fn retract_failed_delivery(&mut self, device: &DeviceName, limit: u8, batch: &mut Batch) {
+        self.change_failures(device, batch, |messages, number, tx| {
+            messages.retract_failure(number, limit, tx)
+        });
+    }
+
+    /// Notes that a message keeps being sent through a proxy, where the delivery limit may not end that.
+    #[doc(hidden)]
+    pub fn set_blocked(&mut self, device: &DeviceName, uid: Uid) {
+        if let Some((number, id)) = self.own_message(device, uid) {
+            self.messages.set_blocking(number, id);
         }
+    }
+
+    /// Iterates over the devices that still have such a message.
+    #[doc(hidden)]
+    pub fn blocked_devices(&self) -> impl Iterator<Item = DeviceName> {
+        self.messages.blocked_devices().filter_map(|number| Some(self.registry.get(number)?.name))
     }
 
     /// Like [`Self::count_failed_delivery`], for an MQTT client that left in an orderly way. It may have left before
@@ -293,6 +309,21 @@ impl Area {
         let number = self.served(device).ok()?.number;
         let uid = self.moves.local_uids(number, &self.messages).get(&uid).copied().unwrap_or(uid);
         self.messages.is_own(uid).then_some((number, uid.id))
+    }
+
+    fn change_failures(
+        &mut self,
+        device: &DeviceName,
+        batch: &mut Batch,
+        change: impl FnOnce(&mut Messages, DeviceNumber, &mut Transaction),
+    ) {
+        if let Ok(&Recipient { number, .. }) = self.served(device)
+            && self.messages.has_failures(number)
+        {
+            let mut tx = Transaction::default();
+            change(&mut self.messages, number, &mut tx);
+            self.messages.commit(tx, batch);
+        }
     }
 
     fn find_or_enrol(&mut self, name: DeviceName, batch: &mut Batch) -> Result<DeviceNumber, EnrolError> {
