@@ -108,7 +108,7 @@ fn crash_at_release(nginx: &Nginx) {
         input.extend(data);
         match input[..] {
             [.., high, low, b'b', b'a', b'd'] => {
-                stream.write_all(&frame(BINARY, &[0x50, 2, high, low])).unwrap()
+                stream.write_all(&frame(BINARY, &[0x50, 2, high, low])).unwrap();
             }
             [.., 0x62, 2, _, _] => return,
             _ => {}

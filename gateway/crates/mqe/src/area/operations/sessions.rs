@@ -254,7 +254,7 @@ impl Area {
     #[doc(hidden)]
     pub fn retract_failed_delivery(&mut self, device: &DeviceName, limit: u8, batch: &mut Batch) {
         self.change_failures(device, batch, |messages, number, tx| {
-            messages.retract_failure(number, limit, tx)
+            messages.retract_failure(number, limit, tx);
         });
     }
 

@@ -27,8 +27,8 @@ final class CommitBlocker {
         this.name = name;
     }
 
-    /** Returns null if SQLite is too old. The database stays attached, and serves any later storage on the connection too. */
-    static CommitBlocker attach(JdbcStorage storage) throws StorageException, SQLException {
+    /** Returns null if SQLite is too old or allows no further database. It stays attached, because DETACH aborts open queries. */
+    static CommitBlocker attach(JdbcStorage storage) throws StorageException {
         String version = (String) storage.query("SELECT sqlite_version()").get(0)[0];
         if (Integer.parseInt(version.split("\\.")[1]) < MINOR_VERSION_MIN) {
             return null;
@@ -39,8 +39,15 @@ final class CommitBlocker {
             }
         }
         CommitBlocker blocker = new CommitBlocker(storage, PREFIX + UUID.randomUUID().toString().replace("-", ""));
-        // Without the empty key, an encrypted database would pass its own on.
-        storage.run("ATTACH '" + blocker.uri() + "' AS " + blocker.name + " KEY ''");
+        try {
+            // Without the empty key, an encrypted database would pass its own on.
+            storage.execute("ATTACH '" + blocker.uri() + "' AS " + blocker.name + " KEY ''");
+        } catch (StorageException e) {
+            if (StorageFailures.concernsDatabase(e)) {
+                throw e;
+            }
+            return null;
+        }
         return blocker;
     }
 

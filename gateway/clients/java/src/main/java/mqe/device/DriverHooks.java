@@ -55,18 +55,6 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         return hasEnded;
     }
 
-    /** Interrupts the statements that start before {@link #unwatch}. One that is running keeps its own error. */
-    void interruptStatements() {
-        try {
-            if (!connection.isClosed()) {
-                ProgressHandler.setHandler(connection, 1, this);
-                isInterrupting = true;
-            }
-        } catch (SQLException e) {
-            Link.LOG.log(Level.WARNING, "cannot stop the connection's statements", e);
-        }
-    }
-
     @Override
     public void onCommit() {
         onRollback();
@@ -83,5 +71,17 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
     @Override
     protected int progress() {
         return 1;
+    }
+
+    /** Interrupts the statements that start before {@link #unwatch}. One that is running keeps its own error. */
+    private void interruptStatements() {
+        try {
+            if (!connection.isClosed()) {
+                ProgressHandler.setHandler(connection, 1, this);
+                isInterrupting = true;
+            }
+        } catch (SQLException e) {
+            Link.LOG.log(Level.WARNING, "cannot stop the connection's statements", e);
+        }
     }
 }

@@ -15,7 +15,7 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
     // SQLite and the driver have no error codes for these.
     private static final String NESTED_BEGIN = "transaction within a transaction";
     private static final String END_IN_AUTO_COMMIT = "database in auto-commit mode";
-    private static final String LOCKED = "database is locked";
+    private static final String BUSY = "(database is locked)";
     private static final String INTERRUPTED = "(interrupted)";
 
     private final JdbcStorage storage;
@@ -30,6 +30,7 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
     /** Whether the application has attempted to begin or end a transaction. */
     private volatile boolean hasRefused;
     private boolean isEntered;
+    private boolean wasListening;
     private boolean isRunningOwnSql;
     private boolean isQueryOnly;
 
@@ -59,6 +60,7 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
         isEntered = true;
         storage.setGuard(this);
         SqlErrorListeners.add(this);
+        wasListening = SqlErrorListeners.isInstalled();
     }
 
     /** Ends the application's code. It does not throw, because that would hide the application's exception. */
@@ -81,9 +83,9 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
     @Override
     public void onError(SQLException error) {
         boolean isOwner = Thread.currentThread() == owner;
-        boolean isOurs = hooks == null ? isOwner && !isRunningOwnSql : hooks.isInCall();
+        boolean isOurs = !isRunningOwnSql && (hooks == null ? isOwner : hooks.isInCall());
         // The transaction has all its locks, so only the blocker's can be in the way.
-        boolean isAttempt = (isOurs && (mentions(error, NESTED_BEGIN) || (blocker != null && mentions(error, LOCKED))))
+        boolean isAttempt = (isOurs && (mentions(error, NESTED_BEGIN) || (blocker != null && mentions(error, BUSY))))
                 || (isOwner && mentions(error, END_IN_AUTO_COMMIT));
         if (isAttempt) {
             refuse();
@@ -112,6 +114,9 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
         requireNoAbort();
         if (hasRefused || hasEnded()) {
             throw TransactionMisuse.control(null);
+        }
+        if (wasListening && !SqlErrorListeners.isInstalled()) {
+            throw TransactionMisuse.logWriter();
         }
     }
 
@@ -155,12 +160,13 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
         stopWrites();
     }
 
+    /** The hooks' interrupt is not enough, because the application can replace their progress handler. */
     private void stopWrites() {
-        if (hooks != null) {
-            hooks.interruptStatements();
-        } else if (!isQueryOnly) {
+        if (!isQueryOnly) {
+            isQueryOnly = true;
             tryOwnSql("ROLLBACK");
-            isQueryOnly = tryOwnSql("PRAGMA query_only = ON");
+            // This takes effect when it is compiled, so also if it is interrupted.
+            tryOwnSql("PRAGMA query_only = ON");
         }
     }
 

@@ -17,7 +17,7 @@ public final class JdbcStorage implements Storage {
     /** Set while the application's code runs in a transaction of the device. */
     private final ThreadLocal<JdbcGuard> activeGuard = new ThreadLocal<>();
     private DriverHooks hooks;
-    private CommitBlocker blocker;
+    private boolean hasWarned;
 
     /**
      * Wraps a connection, and makes its commits durable.
@@ -30,12 +30,8 @@ public final class JdbcStorage implements Storage {
         Durability.raise(this, () -> Durability.level(this));
         try {
             hooks = DriverHooks.install(connection);
-            blocker = hooks == null ? null : CommitBlocker.attach(this);
         } catch (SQLException | LinkageError e) {
             Link.LOG.log(Level.FINE, "the JDBC driver has no hooks for transactions", e);
-        }
-        if (blocker == null) {
-            Link.LOG.warning("this connection cannot stop a handler's SQL COMMIT; use org.xerial:sqlite-jdbc 3.42 or later");
         }
     }
 
@@ -86,7 +82,12 @@ public final class JdbcStorage implements Storage {
         }
     }
 
-    JdbcGuard newGuard() {
+    JdbcGuard newGuard() throws StorageException {
+        CommitBlocker blocker = hooks == null ? null : CommitBlocker.attach(this);
+        if (blocker == null && !hasWarned) {
+            hasWarned = true;
+            Link.LOG.warning("a handler's SQL COMMIT cannot be stopped; that needs org.xerial:sqlite-jdbc 3.42 and a free ATTACH slot");
+        }
         return new JdbcGuard(this, connection, hooks, blocker);
     }
 

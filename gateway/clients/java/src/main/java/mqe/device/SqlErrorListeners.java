@@ -34,15 +34,18 @@ final class SqlErrorListeners extends PrintWriter {
     }
 
     static synchronized void add(Listener listener) {
-        PrintWriter current = DriverManager.getLogWriter();
         try {
-            if (!String.valueOf(current).contains(ID)) {
-                DriverManager.setLogWriter(new SqlErrorListeners(current));
+            if (!isInstalled()) {
+                DriverManager.setLogWriter(new SqlErrorListeners(DriverManager.getLogWriter()));
             }
         } catch (SecurityException e) {
             Link.LOG.log(Level.FINE, "cannot set JDBC's log writer", e);
         }
         LISTENERS.add(listener);
+    }
+
+    static boolean isInstalled() {
+        return String.valueOf(DriverManager.getLogWriter()).contains(ID);
     }
 
     static void remove(Listener listener) {

@@ -18,7 +18,8 @@ final class StorageFailures {
     /** The failures that concern the database rather than a statement. A full disk also appears as an I/O or open error. */
     private enum Kind {
         BUSY(5, "SQLiteDatabaseLockedException", true),
-        LOCKED(6, "SQLiteTableLockedException", true),
+        /** Without a shared cache, the connection's own open query is in the way. */
+        LOCKED(6, "SQLiteTableLockedException", false),
         READONLY(8, "SQLiteReadOnlyDatabaseException", false),
         IOERR(10, "SQLiteDiskIOException", true),
         CORRUPT(11, "SQLiteDatabaseCorruptException", false),
@@ -80,6 +81,9 @@ final class StorageFailures {
             // Other databases use the same numbers for other errors.
             boolean isSqlite = cause instanceof SQLException && cause.toString().toLowerCase(Locale.ROOT).contains("sqlite");
             int code = isSqlite ? ((SQLException) cause).getErrorCode() & 0xff : 0;
+            if (code == Kind.LOCKED.code && cause.toString().toLowerCase(Locale.ROOT).matches("(?s).*shared.?cache.*")) {
+                return Kind.BUSY;
+            }
             for (Kind kind : Kind.values()) {
                 if (kind.code == code || kind.androidClass.equals(cause.getClass().getSimpleName())) {
                     return kind;

@@ -24,6 +24,11 @@ final class TransactionMisuse extends IllegalStateException {
                 + " disk, so prepare it in each call, or use Storage.execute", cause);
     }
 
+    static TransactionMisuse logWriter() {
+        return new TransactionMisuse("DriverManager's log writer was replaced during a handler or Work, which can hide a failed commit;"
+                + " call setLogWriter before the device runs", null);
+    }
+
     static TransactionMisuse rolledBack() {
         return new TransactionMisuse("the transaction was rolled back although its handler or Work returned, as it is on Android after a"
                 + " nested transaction has failed; catch the error inside the nested transaction and call setTransactionSuccessful,"

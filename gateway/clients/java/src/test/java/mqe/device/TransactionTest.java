@@ -22,6 +22,7 @@ import java.sql.Statement;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.EnumSet;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.BeforeEach;
@@ -30,6 +31,7 @@ import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.sqlite.ProgressHandler;
 
 /** What JDBC programs do with transactions. */
 class TransactionTest extends Fixture {
@@ -237,6 +239,59 @@ class TransactionTest extends Fixture {
         }
         expectRecovery();
         assertItems(gateway.requests("/failed"));
+    }
+
+    @Test
+    void applicationsProgressHandlerAllowsNoWriteAfterARollback() throws Exception {
+        expectMisuse((message, transaction) -> {
+            assertThrows(SQLException.class, () -> sql("INSERT OR ROLLBACK INTO mqe_handled (uid) VALUES (NULL)"));
+            ProgressHandler.clearHandler(connection);
+            sql("INSERT INTO ledger VALUES ('alone')");
+        });
+        expectRecovery();
+    }
+
+    @Test
+    void lockedTableIsNoBlockedCommit() throws Exception {
+        device.transaction(transaction -> {
+            sql("INSERT INTO ledger VALUES ('a'), ('b')");
+            try (Statement statement = connection.createStatement(); ResultSet rows = statement.executeQuery("SELECT * FROM ledger")) {
+                assertTrue(rows.next());
+                assertThrows(SQLException.class, () -> sql("DROP TABLE ledger"));
+            }
+        });
+        assertItems(ledger(), "a", "b");
+
+        gateway.script("/next", ORDER);
+        assertThrows(StorageException.class, () -> device.run((message, transaction) -> {
+            try (Statement statement = connection.createStatement(); ResultSet rows = statement.executeQuery("SELECT * FROM ledger")) {
+                assertTrue(rows.next());
+                storage.execute("DROP TABLE ledger");
+            }
+        }));
+    }
+
+    @Test
+    void handlerThatReplacesTheLogWriterCommitsNothing() throws Exception {
+        gateway.script("/next", ORDER);
+        Handler<RuntimeException> handler = (message, transaction) -> {
+            record(message, transaction);
+            DriverManager.setLogWriter(null);
+        };
+        assertTrue(assertThrows(IllegalStateException.class, () -> device.run(handler)).getMessage().contains("setLogWriter"));
+        expectRecovery();
+    }
+
+    @Test
+    void commitIsBlockedAfterTheApplicationHasDetachedEverything() throws Exception {
+        device.transaction(transaction -> { });
+        List<Object[]> databases = storage.query("PRAGMA database_list");
+        sql("DETACH " + databases.get(databases.size() - 1)[1]);
+        expectMisuse((message, transaction) -> {
+            record(message, transaction);
+            sql("COMMIT");
+        });
+        expectRecovery();
     }
 
     @Test
