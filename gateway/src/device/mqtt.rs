@@ -185,7 +185,9 @@ async fn run_connection(
             () = core.wait_for_journal_failure() => Err(Failure::Recovery.into()),
             outcome = run => outcome,
         };
-        if wire.has_failed_probe() {
+        let is_closed_by_client =
+            matches!(outcome, Ok(()) | Err(CloseReason::Failure(Failure::Closed | Failure::Socket(_))));
+        if is_closed_by_client && wire.rules_out_crash() {
             // The barrier shows whether the core has stopped.
             let _ =
                 core_conn.send_session_command(SessionCommand::ClearFailures { device: device.name() }).await;

@@ -154,7 +154,7 @@ impl Devices {
                 let limit = deliveries_max(&device, placement, stores);
                 stores.area.retract_failed_delivery(&device, limit, &mut turn.batch);
             }
-            SessionCommand::Blocked { device, uid } => stores.area.set_blocked(&device, uid),
+            SessionCommand::Blocked { device, uid } => stores.area.set_blocked(&device, uid, &mut turn.batch),
             SessionCommand::Position { responder } => reply(responder, storage.position(turn)),
             SessionCommand::IgnoredDelivery { device, uid } => {
                 let limit = deliveries_max(&device, placement, stores);

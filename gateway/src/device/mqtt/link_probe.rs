@@ -1,17 +1,16 @@
 //! Tells a crash from a broken link behind a proxy, which closes its socket in both cases (limits.md#behind-a-proxy).
 //!
-//! The last byte of a suspect is withheld for a while. A client cannot crash on a message that it lacks, so a close in that
-//! time shows a bad link, and a close within as long after that byte shows a crash. A WebSocket ping would be more direct,
-//! but Paho for C and Java disconnect at one.
+//! The last byte of a suspect is withheld for a random time. A crash follows that byte every time, whereas a link breaks just
+//! after it only by chance. A WebSocket ping would be more direct, but Paho for C and Java disconnect at one.
 
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::net::Pipe;
 
-/// The delay varies, so that a link that always lasts equally long also breaks during it.
-const DELAY_MS: Range<u64> = 1_000..5_000;
+const DELAY_MAX: Duration = Duration::from_secs(6);
+/// A close counts within this fraction of the longest delay, which is also the chance that a broken link passes for a crash.
+const WINDOW_DIVISOR: u32 = 4;
 
 /// The probe of a connection's latest delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +20,7 @@ pub(super) enum LinkProbe {
     Due {
         end: usize,
         delay: Duration,
+        window: Duration,
     },
     /// The connection ended before the last byte.
     Broken,
@@ -43,20 +43,24 @@ pub(super) enum Input {
 
 impl LinkProbe {
     /// Probes half of the deliveries, so that a link that lasts only briefly still gets the message through.
-    pub(super) fn plan(end: usize) -> Self {
-        let mut bytes = [0; 8];
-        let number = crate::system::random(&mut bytes).map_or(1, |()| u64::from_be_bytes(bytes));
-        let delay = Duration::from_millis(DELAY_MS.start + number / 2 % (DELAY_MS.end - DELAY_MS.start));
-        if number.is_multiple_of(2) { Self::Due { end, delay } } else { Self::None }
+    pub(super) fn plan(end: usize, keep_alive: Duration) -> Self {
+        // The client's pings get no response meanwhile.
+        let longest = if keep_alive.is_zero() { DELAY_MAX } else { DELAY_MAX.min(keep_alive / 2) };
+        let mut bytes = [0; 2];
+        if crate::system::random(&mut bytes).is_err() || bytes[0].is_multiple_of(2) {
+            return Self::None;
+        }
+        let delay = longest * u32::from(bytes[1]) / u32::from(u8::MAX);
+        Self::Due { end, delay, window: longest / WINDOW_DIVISOR }
     }
 
     /// Waits before the last byte.
-    pub(super) async fn run(pipe: &mut Pipe, delay: Duration) -> Self {
+    pub(super) async fn run(pipe: &mut Pipe, delay: Duration, window: Duration) -> Self {
         if tokio::time::timeout(delay, pipe.closed()).await.is_ok() {
             return Self::Broken;
         }
         let input = if pipe.has_input() { Input::EarlierWaits } else { Input::Earlier };
-        Self::Passed { until: clock::instant() + delay, input }
+        Self::Passed { until: clock::instant() + window, input }
     }
 
     pub(super) fn on_read(&mut self) {
@@ -70,8 +74,43 @@ impl LinkProbe {
         matches!(self, Self::Passed { until, .. } if clock::instant() <= until)
     }
 
-    /// Returns whether a DISCONNECT or a close frame in the latest input does.
+    /// Returns whether a close at this moment shows that the client does not crash on the message.
+    pub(super) fn rules_out_crash(self) -> bool {
+        self == Self::Broken || (matches!(self, Self::Passed { .. }) && !self.explains_close())
+    }
+
+    /// Returns whether a DISCONNECT or a close frame in the latest input follows from the message.
     pub(super) fn explains_departure(self) -> bool {
         self.explains_close() && matches!(self, Self::Passed { input: Input::Later, .. })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delay_stays_within_half_the_keep_alive() {
+        for (keep_alive, longest) in [(0, 6), (2, 1), (60, 6)] {
+            let plans = (0..200).map(|_| LinkProbe::plan(1, Duration::from_secs(keep_alive)));
+            let longest = Duration::from_secs(longest);
+            let is_within = |plan| match plan {
+                LinkProbe::Due { delay, window, .. } => Some(delay <= longest && window == longest / 4),
+                _ => None,
+            };
+            assert_eq!(plans.filter_map(is_within).min(), Some(true));
+        }
+    }
+
+    #[test]
+    fn close_before_or_after_the_window_rules_out_a_crash() {
+        let second = Duration::from_secs(1);
+        let passed = |until| LinkProbe::Passed { until, input: Input::Earlier };
+        let in_time = passed(clock::instant() + 3_600 * second);
+        let late = passed(clock::instant().checked_sub(second).unwrap());
+        let probes = [LinkProbe::None, LinkProbe::Broken, in_time, late];
+        assert_eq!(probes.map(LinkProbe::explains_close), [false, false, true, false]);
+        assert_eq!(probes.map(LinkProbe::rules_out_crash), [false, true, false, true]);
+        assert!(!in_time.explains_departure());
     }
 }

@@ -65,6 +65,7 @@ pub(super) struct PacketStream {
     /// Whether the socket is a proxy's, and its close is no evidence of what the client has read.
     pub(super) is_proxied: bool,
     probe: LinkProbe,
+    keep_alive: Duration,
 }
 
 impl PacketStream {
@@ -74,6 +75,7 @@ impl PacketStream {
             framing: None,
             is_proxied: false,
             probe: LinkProbe::None,
+            keep_alive: Duration::ZERO,
             codec: Codec::Unknown,
             input: BytesMut::new(),
             output: BytesMut::new(),
@@ -162,6 +164,8 @@ impl PacketStream {
         if self.is_proxied && !self.probe.explains_departure() {
             return false;
         }
+        // The following wait must not make this departure look late.
+        self.probe = LinkProbe::None;
         let end = tokio::time::timeout(RESET_TIME_MAX, self.read()).await;
         !matches!(end, Ok(Err(Failure::Socket(_)))) && self.has_output_arrived()
     }
@@ -173,12 +177,13 @@ impl PacketStream {
     /// Behind a proxy, may probe the link with the delivery that was just added.
     pub(super) fn probe_link(&mut self) {
         if self.is_proxied {
-            self.probe = LinkProbe::plan(self.output.len());
+            self.probe = LinkProbe::plan(self.output.len(), self.keep_alive);
         }
     }
 
-    pub(super) fn has_failed_probe(&self) -> bool {
-        self.probe == LinkProbe::Broken
+    /// Returns whether a probe has shown that the client, which has closed the connection, did not crash.
+    pub(super) fn rules_out_crash(&self) -> bool {
+        self.probe.rules_out_crash()
     }
 
     /// Returns the number of written bytes that have not reached the client, or `None` if there are none.
@@ -283,6 +288,7 @@ impl PacketStream {
         if let Some(Packet::Connect(connect)) = &mut packet {
             connect.clean_start &= !changes.has_set_clean_start;
             self.has_connect = true;
+            self.keep_alive = Duration::from_secs(connect.keep_alive.into());
             self.output_bytes_max = connect.max_packet_size.map_or(usize::MAX, |bytes| bytes.get() as usize);
         }
         packet.as_ref().map(check).transpose()?;
@@ -292,7 +298,8 @@ impl PacketStream {
     /// Adds a packet to the output. Returns false if it is too large for the client, even without its reason
     /// string.
     pub(super) fn send(&mut self, mut packet: Packet) -> bool {
-        if matches!(packet, Packet::Publish(_) | Packet::PublishRelease(_)) && !self.has_failed_probe() {
+        if matches!(packet, Packet::Publish(_) | Packet::PublishRelease(_)) && self.probe != LinkProbe::Broken
+        {
             self.probe = LinkProbe::None;
         }
         if let Some((first_byte, id)) = short_form(&packet) {
@@ -372,22 +379,10 @@ impl PacketStream {
         self.pipe.close().await;
     }
 
-    fn frame(&mut self, bytes: Bytes) -> Bytes {
-        match &mut self.framing {
-            Some(framing) => framing.encode(&bytes),
-            None => bytes,
+    async fn write(&mut self, mut bytes: Bytes) -> io::Result<()> {
+        if let Some(framing) = &mut self.framing {
+            bytes = framing.encode(&bytes);
         }
-    }
-
-    async fn write_with_probe(&mut self, delivery: Bytes, delay: Duration) -> io::Result<()> {
-        let mut bytes = self.frame(delivery);
-        let last = bytes.split_off(bytes.len() - 1);
-        self.write(bytes).await?;
-        self.probe = LinkProbe::run(&mut self.pipe, delay).await;
-        self.write(last).await
-    }
-
-    async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         if bytes.is_empty() || self.is_write_closed {
             return Ok(());
         }
@@ -403,12 +398,13 @@ impl PacketStream {
 impl ProtocolOutput for PacketStream {
     async fn flush(&mut self) -> io::Result<()> {
         let mut bytes: Bytes = std::mem::take(&mut self.output).freeze();
-        if let LinkProbe::Due { end, delay } = self.probe {
+        if let LinkProbe::Due { end, delay, window } = self.probe {
             self.probe = LinkProbe::None;
+            // Each part is a whole WebSocket frame, because Paho for Java loses a frame that pauses.
+            self.write(bytes.split_to(end - 1)).await?;
             // Boxed to keep an idle connection's task small.
-            Box::pin(self.write_with_probe(bytes.split_to(end), delay)).await?;
+            self.probe = Box::pin(LinkProbe::run(&mut self.pipe, delay, window)).await;
         }
-        let bytes = self.frame(bytes);
         self.write(bytes).await
     }
 }

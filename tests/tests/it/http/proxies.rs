@@ -35,13 +35,18 @@ fn every_response_is_marked_as_the_gateways() {
 #[test]
 fn only_a_reported_failure_counts_behind_a_proxy() {
     for (settings, headers) in [("", &[VIA][..]), ("[http]\nbehind_proxy = true\n", &[])] {
-        let service = start(&format!("[devices]\ndeliveries_max = 2\n{settings}"));
+        let mut service = start(&format!("[devices]\ndeliveries_max = 2\n{settings}"));
         send(&service, "DEV_1", &["poison", "after"]);
-        let next = || call(&service, "GET messages/next", headers, "");
         for _ in 0..7 {
-            assert_eq!(next().body, "poison");
+            assert_eq!(call(&service, "GET messages/next", headers, "").body, "poison");
         }
+        // The response to a report shows that everything before it is durable.
+        assert_eq!(call(&service, "DELETE stopped", headers, "").status, 204);
+        kill_and_restart(&mut service);
         service.wait_until_problem("again and again to 1 device (DEV-1)");
+        wait_for_device_details(&service, "DEV-1", "messages remove");
+
+        let next = || call(&service, "GET messages/next", headers, "");
         for _ in 0..2 {
             let failed = format!("POST messages/{}/failed", next().header("mq-uid"));
             assert_eq!(call(&service, &failed, headers, "").status, 204);

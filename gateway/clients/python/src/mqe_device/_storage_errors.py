@@ -29,7 +29,7 @@ def is_temporary(error: BaseException | None) -> bool:
 
 
 def describe(error: Exception) -> str:
-    """Describe a handler's temporary failure. It never ends if the handler waits for the device's own lock."""
+    """Describe a handler's temporary failure, which lasts if it waits for the device's own lock."""
     text = f"{type(error).__name__}: {error}"
     if "database is locked" in text:
         text += "; a handler must write through the device's connection, not a second one"

@@ -44,7 +44,7 @@ pub(crate) struct DeliveryAttempts {
     failures: u8,
     /// Whether the latest failure is older than the latest delivery, or was taken back. Not stored.
     is_failure_final: bool,
-    /// Whether the message keeps being sent through a proxy. Not stored.
+    /// Whether the message keeps being sent through a proxy.
     is_blocking: bool,
     /// Whether a native device keeps closing its connection while this message is in flight. Not stored.
     is_suspected: bool,
@@ -68,12 +68,15 @@ impl DeliveryAttempts {
             releases: *bytes.first()?,
             failures: bytes.get(1).copied().unwrap_or(0),
             was_released_online: bytes.get(2) == Some(&1),
+            is_blocking: bytes.get(3) == Some(&1),
             ..Self::default()
         })
     }
 
     fn to_bytes(self) -> Vec<u8> {
-        vec![self.releases, self.failures, self.was_released_online.into()]
+        let mut bytes = vec![self.releases, self.failures, self.was_released_online.into()];
+        bytes.extend(self.is_blocking.then_some(1));
+        bytes
     }
 }
 
@@ -81,9 +84,11 @@ impl Messages {
     /// Returns whether a message is suspected of being poison, so that nothing may be sent after it. `entry` must
     /// already count the latest delivery.
     pub(crate) fn is_suspect(&self, number: DeviceNumber, entry: &Entry, is_hosted: bool) -> bool {
-        let DeliveryAttempts { releases, failures, is_suspected, .. } = self.attempts_of(number, entry.id);
+        let DeliveryAttempts { releases, failures, is_suspected, is_blocking, .. } =
+            self.attempts_of(number, entry.id);
         failures > 0
             || is_suspected
+            || is_blocking
             || entry.deliveries() == DELIVERIES_MAX
             || (is_hosted && entry.deliveries().saturating_sub(releases) > UNACKNOWLEDGED_MAX)
     }
@@ -157,9 +162,11 @@ impl Messages {
         }
     }
 
-    pub(crate) fn set_blocking(&mut self, number: DeviceNumber, id: Id) {
-        if self.mailboxes[number].is_unsettled(id) {
-            self.attempts.entry((number, id)).or_default().is_blocking = true;
+    /// Notes that a message keeps being sent through a proxy.
+    pub(crate) fn set_blocking(&mut self, number: DeviceNumber, id: Id, commit: &mut Commit) {
+        let attempts = self.attempts_of(number, id);
+        if self.mailboxes[number].is_unsettled(id) && !attempts.is_blocking {
+            self.set_attempts(number, id, DeliveryAttempts { is_blocking: true, ..attempts }, commit);
         }
     }
 

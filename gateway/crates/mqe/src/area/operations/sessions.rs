@@ -244,7 +244,7 @@ impl Area {
         }
     }
 
-    /// Takes all those deliveries back, because the device's link has proved to be bad.
+    /// Takes all those deliveries back, because a probe has shown that the device does not crash.
     #[doc(hidden)]
     pub fn clear_failed_deliveries(&mut self, device: &DeviceName, batch: &mut Batch) {
         self.change_failures(device, batch, |messages, number, tx| messages.clear_failures(number, tx));
@@ -260,9 +260,11 @@ impl Area {
 
     /// Notes that a message keeps being sent through a proxy, where the delivery limit may not end that.
     #[doc(hidden)]
-    pub fn set_blocked(&mut self, device: &DeviceName, uid: Uid) {
+    pub fn set_blocked(&mut self, device: &DeviceName, uid: Uid, batch: &mut Batch) {
         if let Some((number, id)) = self.own_message(device, uid) {
-            self.messages.set_blocking(number, id);
+            let mut tx = Transaction::default();
+            self.messages.set_blocking(number, id, &mut tx);
+            self.messages.commit(tx, batch);
         }
     }
 
