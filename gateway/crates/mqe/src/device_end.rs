@@ -224,7 +224,7 @@ impl Device {
         Self { early_get: true, ..self }
     }
 
-    /// Sets whether the next HELLO states that no unsettled message has made the device fail.
+    /// Sets whether the next HELLO states that the device's last connection did not end in a crash.
     #[doc(hidden)]
     pub fn set_retracts_failure(&mut self, retracts_failure: bool) {
         self.retracts_failure = retracts_failure;

@@ -99,7 +99,7 @@ pub struct Hello {
 pub(crate) struct HelloExtras {
     /// The length above which the device downloads a message, if it can.
     pub(crate) download_bytes: Option<u32>,
-    /// Whether the device states that no unsettled message has made it fail.
+    /// Whether the device states that its last connection did not end in a crash.
     pub(crate) retracts_failure: bool,
 }
 

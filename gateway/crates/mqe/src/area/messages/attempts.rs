@@ -117,7 +117,10 @@ impl Messages {
     /// Forgets the deliveries of a message that its device did not settle because it was downloading it.
     pub(super) fn clear_suspicion(&mut self, number: DeviceNumber, id: Id) {
         let releases = self.releases(number, id);
-        self.attempts.entry((number, id)).and_modify(|attempts| attempts.is_suspected = false);
+        if let Some(attempts) = self.attempts.get_mut(&(number, id)) {
+            attempts.is_suspected = false;
+            attempts.is_blocking = false;
+        }
         if let Some(InDoubtMessage { entry, .. }) = self.mailboxes[number].doubt_mut(id) {
             *entry = entry.with_deliveries(entry.deliveries().min(releases.saturating_add(1)));
         }
