@@ -125,7 +125,7 @@ pub(super) async fn serve(
                 server.stop.run_until_cancelled(serving).await.unwrap_or(Ok(()))
             }
         };
-        if connection.receipt.is_confirmed() && !server.distrusts_close(&connection.origin, false) {
+        if connection.receipt.is_confirmed() {
             connection.on_response_read(&server).await;
         }
         if let Err(error) = outcome {

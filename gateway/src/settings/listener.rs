@@ -163,9 +163,7 @@ impl Config {
         } else if *protocol == DeviceProtocol::Native && *identity != IdentitySource::ClientId {
             format!("listener {name:?}: identity applies only to MQTT clients")
         } else if *protocol == DeviceProtocol::Native && listener.behind_proxy {
-            format!(
-                "listener {name:?}: behind_proxy applies only to MQTT and HTTP; native devices need no setting"
-            )
+            format!("listener {name:?}: behind_proxy applies only to MQTT and HTTP")
         } else {
             return None;
         })

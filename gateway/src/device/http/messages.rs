@@ -111,9 +111,7 @@ pub(super) async fn next(
 
         let fits = fit_headers(&headers, response.headers_mut());
         // A proxy that does not show itself refuses long headers too.
-        if (device.is_proxied || connection.origin.has_proxy_header || !fits)
-            && !request.is_resumption()
-            && head.deliveries >= BLOCKING_DELIVERIES
+        if (device.is_proxied || !fits) && !request.is_resumption() && head.deliveries >= BLOCKING_DELIVERIES
         {
             if device.is_proxied && !fits {
                 drop(response);

@@ -36,7 +36,13 @@ pub(super) fn save(directory: &Path, mut entries: Vec<Entry>) -> Result<Vec<Entr
 pub(super) fn load(directory: &Path, content: &mut StoreContent) -> Result<(), StateError> {
     let is_reference = |put: &OutboxPut| put.envelope.starts_with(FILE_REFERENCE);
     // A release that keeps no refused puts removes their files.
-    content.refused.retain(|sequence, put| !is_reference(put) || path(directory, sequence).exists());
+    content.refused.retain(|sequence, put| {
+        let is_intact = !is_reference(put) || path(directory, sequence).exists();
+        if !is_intact {
+            tracing::warn!(sequence = sequence.0, "dropping a refused put, because its file is missing");
+        }
+        is_intact
+    });
     let mut referenced = Vec::new();
     let puts = content.state.outbox.iter_mut().chain(content.refused.iter_mut());
     for (sequence, put) in puts.filter(|(_, put)| is_reference(put)) {
