@@ -1,7 +1,8 @@
-//! Listeners, the accept loop and bounded socket I/O. The protocol state machines interpret the bytes.
+//! Bounded socket I/O. The protocol state machines interpret the bytes.
 
 mod descriptors;
 mod incoming;
+mod listener;
 mod pipe_io;
 mod proxy;
 mod send_queue;
@@ -17,17 +18,17 @@ use bytes::{Buf, Bytes, BytesMut};
 use mq_client::{ClientError, ConnectOptions, Connection, TlsOptions};
 use mqe_tls::{Acceptor, TlsError};
 use qmgr::TlsSession;
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::{AsyncWriteExt, Interest, Ready};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio::net::{TcpSocket, TcpStream};
 
 pub(crate) use descriptors::{DESCRIPTORS, DescriptorPermit, SocketKind};
 pub(crate) use incoming::{
     BodyError, IncomingBudget, MemoryReservation, PartialMessage, QUEUED_TIME_MAX, SPOOLED_BYTES_MIN,
     SenderKind, Upload, UploadError,
+};
+pub(crate) use listener::{
+    AcceptedConnection, ConnectionLimit, Listener, OpeningOrder, accept, listen, set_backlog,
 };
 pub(crate) use pipe_io::{PipeIo, ReadReceipt, UnsentLimiter};
 pub(crate) use proxy::{ProxiedClient, ProxyError};
@@ -36,15 +37,8 @@ pub(crate) use tls::{Certificates, at_low_priority, handshake_counts, renewal_ad
 
 use crate::clock;
 
-/// How long an accepted socket waits for a slot in the descriptor budget. Evicted sockets release theirs
-/// shortly.
-const SLOT_WAIT: Duration = Duration::from_millis(100);
-
 /// The number of accepted connections that closed without sending a byte.
 static EMPTY_CONNECTIONS: AtomicU64 = AtomicU64::new(0);
-
-/// The listen backlog. It is large because ten thousand devices may reconnect at once after an outage.
-const BACKLOG: i32 = 4096;
 
 /// The bounds of the read buffer size. It stays small until a read fills it, because most input is short and
 /// large buffers are expensive to allocate.
@@ -81,145 +75,9 @@ pub(crate) async fn connect_with(
     Connection::connect_with(options, tls).await
 }
 
-/// Binds a listener to `address`. The error explains how to resolve a port conflict.
-pub(crate) fn listen(name: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
-    let bound = || -> io::Result<TcpListener> {
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-        // A restart must not wait for the previous process's connections to time out.
-        socket.set_reuse_address(true)?;
-        socket.set_nonblocking(true)?;
-        set_options(&socket)?;
-        socket.bind(&address.into())?;
-        socket.listen(BACKLOG)?;
-        TcpListener::from_std(socket.into())
-    };
-    bound().map_err(|error| match error.kind() {
-        // Only the listeners with a section of their own have a flag.
-        _ if name.starts_with("listener ") => anyhow::anyhow!("[{name}] cannot use {address}: {error}"),
-        io::ErrorKind::AddrInUse => anyhow::anyhow!(
-            "the {name} listener cannot use {address}: the port is already in use; stop the other \
-             program, or choose another address with --listen-{name} (port 0 selects a free port)"
-        ),
-        _ => anyhow::anyhow!("the {name} listener cannot use {address}: {error}"),
-    })
-}
-
-/// Applies a listener's BACKLOG attribute, the number of connections that may wait to be accepted. 0 keeps
-/// [`BACKLOG`].
-pub(crate) fn set_backlog(listener: &TcpListener, backlog: Option<i32>) -> io::Result<()> {
-    backlog.filter(|backlog| *backlog > 0).map_or(Ok(()), |backlog| SockRef::from(listener).listen(backlog))
-}
-
-/// A limit on connections.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ConnectionLimit {
-    /// The listener's configured limit.
-    Configured,
-    /// The process's limit of open files.
-    OpenFiles,
-}
-
-/// Orders the connections of all listeners by when they were opened, whatever then delays their handshakes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct OpeningOrder(u64);
-
-impl OpeningOrder {
-    pub(crate) fn next() -> Self {
-        static OPENED: AtomicU64 = AtomicU64::new(0);
-        Self(OPENED.fetch_add(1, Ordering::Relaxed))
-    }
-}
-
-/// A connection from the accept loop.
-pub(crate) struct AcceptedConnection {
-    pub(crate) pipe: Pipe,
-    pub(crate) opened: OpeningOrder,
-    /// The remote address.
-    pub(crate) peer: SocketAddr,
-    /// The limit that the connection exceeds, if any. It must then be refused in its own protocol.
-    pub(crate) over_limit: Option<ConnectionLimit>,
-    /// The operator's MQ user, if the connection came through the admin listener, which has checked its token.
-    pub(crate) operator: Option<mq_wire::UserId>,
-    /// Whether other hosts can reach the listener.
-    pub(crate) exposed: bool,
-    /// The connection's slot in the listener's limit, held until it closes.
-    pub(crate) permit: Option<OwnedSemaphorePermit>,
-}
-
 /// Returns the number of accepted connections that closed without sending a byte, as health probes do.
 pub(crate) fn empty_connections() -> u64 {
     EMPTY_CONNECTIONS.load(Ordering::Relaxed)
-}
-
-/// Accepts connections until `stop` is cancelled, and spawns a task on `tracker` for each.
-pub(crate) async fn accept<F, Fut>(
-    listener: Listener,
-    kind: SocketKind,
-    connections: Arc<Semaphore>,
-    tracker: TaskTracker,
-    stop: CancellationToken,
-    serve: F,
-) where
-    F: Fn(AcceptedConnection) -> Fut,
-    Fut: Future<Output = ()> + Send + 'static,
-{
-    let exposed = listener.is_exposed();
-    // Set if the last wait for a descriptor timed out. Surplus sockets are then closed without waiting.
-    let mut shedding = false;
-    loop {
-        let accepted = tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, peer)) => {
-                let slot = match DESCRIPTORS.take(kind) {
-                    None if !shedding => tokio::time::timeout(SLOT_WAIT, DESCRIPTORS.wait(kind)).await.ok(),
-                    slot => slot,
-                };
-                shedding = slot.is_none();
-                if shedding {
-                    DESCRIPTORS.count_refusal();
-                    tracing::warn!(%peer, "connection closed: the limit of open files (ulimit -n) is reached");
-                    continue;
-                }
-                let permit = Arc::clone(&connections).try_acquire_owned().ok();
-                let short = DESCRIPTORS.is_exceeded(kind, 0);
-                let over_limit = if short {
-                    Some(ConnectionLimit::OpenFiles)
-                } else {
-                    permit.is_none().then_some(ConnectionLimit::Configured)
-                };
-                // On Linux, the socket inherits the listener's options.
-                if !cfg!(target_os = "linux")
-                    && let Err(error) = stream.configure()
-                {
-                    tracing::debug!(%peer, %error, "connection closed before it could be served");
-                    continue;
-                }
-                let pipe = Pipe { _slot: slot, ..Pipe::new(stream) };
-                tracker.spawn(serve(AcceptedConnection {
-                    pipe,
-                    opened: OpeningOrder::next(),
-                    peer,
-                    over_limit,
-                    exposed,
-                    permit,
-                    operator: None,
-                }));
-            }
-            Err(error) => {
-                // This usually means that descriptors have run out. Existing connections continue, and free
-                // them as they close.
-                tracing::warn!(%error, "cannot accept a connection; trying again in 100 ms");
-                tokio::select! {
-                    () = stop.cancelled() => return,
-                    () = tokio::time::sleep(Duration::from_millis(100)) => {}
-                }
-            }
-        }
-    }
 }
 
 /// Connects to `address` from the first free address in `locals`, or from any local address if `locals` is
@@ -250,43 +108,6 @@ pub(crate) async fn dial(address: SocketAddr, locals: &[SocketAddr]) -> io::Resu
         outcome = connect(Some(local)).await;
     }
     outcome
-}
-
-/// A listening socket.
-#[derive(Debug)]
-pub(crate) enum Listener {
-    Tcp(TcpListener),
-    #[cfg(test)]
-    Simulated(crate::tests::simulation::Listener),
-}
-
-impl Listener {
-    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
-        match self {
-            Self::Tcp(listener) => listener.local_addr(),
-            #[cfg(test)]
-            Self::Simulated(listener) => listener.local_addr(),
-        }
-    }
-
-    /// Returns `true` if other hosts can reach the listener, or if its address is unknown.
-    fn is_exposed(&self) -> bool {
-        match self {
-            Self::Tcp(listener) => !listener.local_addr().is_ok_and(|address| address.ip().is_loopback()),
-            #[cfg(test)]
-            Self::Simulated(_) => false,
-        }
-    }
-
-    async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
-        match self {
-            Self::Tcp(listener) => listener.accept().await.map(|(stream, peer)| (Stream::Tcp(stream), peer)),
-            #[cfg(test)]
-            Self::Simulated(listener) => {
-                listener.accept().await.map(|(stream, peer)| (Stream::Simulated(stream), peer))
-            }
-        }
-    }
 }
 
 /// Disables Nagle's algorithm and enables TCP keepalive.
@@ -427,6 +248,22 @@ impl Pipe {
     /// Wraps a socket that did not come from an accept loop, and counts it in the descriptor budget.
     pub(crate) fn with_own_slot(stream: Stream) -> Self {
         Self { _slot: DESCRIPTORS.take(SocketKind::Internal), ..Self::new(stream) }
+    }
+
+    /// Waits until the peer has closed the connection, and buffers a limited amount of its input. Cancel safe.
+    pub(crate) async fn closed(&mut self) {
+        while !self.is_eof {
+            if self.buffer.len() >= READ_WHILE_WRITING_BYTES_MAX {
+                std::future::pending::<()>().await;
+            }
+            if self.stream.ready(Interest::READABLE).await.and_then(|_| self.fill_buffer()).is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(crate) fn has_input(&self) -> bool {
+        !self.buffer.is_empty()
     }
 
     /// Returns the TLS session, if there is one.
@@ -673,17 +510,9 @@ impl Pipe {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use tokio::net::TcpListener;
 
-    #[tokio::test]
-    async fn backlog_limits_pending_connections() {
-        let listener = listen("mq", "127.0.0.1:0".parse().unwrap()).unwrap();
-        set_backlog(&listener, Some(1)).unwrap();
-        let address = listener.local_addr().unwrap();
-        let connect = |_| std::net::TcpStream::connect_timeout(&address, Duration::from_millis(50)).ok();
-        let waiting: Vec<_> = (0..100).map_while(connect).collect();
-        assert!(waiting.len() < 100);
-    }
+    use super::*;
 
     #[tokio::test]
     async fn kaint_sets_tcp_keepalive_time() {

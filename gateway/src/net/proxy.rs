@@ -1,15 +1,14 @@
-//! The PROXY protocol, versions 1 and 2, with which a load balancer passes on its client's address, and what else a
-//! proxied connection needs.
+//! The PROXY protocol, versions 1 and 2, with which a load balancer passes on its client's address.
 
 use std::io;
 use std::net::SocketAddr;
 
 use mqe_tls::{Acceptor, Certificate, ProxiedPeer, TlsError};
 use proxy_header::{ParseConfig, ProxyHeader, Tlv};
-use tokio::io::{AsyncReadExt, Interest};
+use tokio::io::AsyncReadExt;
 
 use super::descriptors::DescriptorPermit;
-use super::{DESCRIPTORS, Pipe, READ_WHILE_WRITING_BYTES_MAX, SocketKind, Stream};
+use super::{DESCRIPTORS, Pipe, SocketKind, Stream};
 
 /// The maximum length of a header, with its extensions.
 const HEADER_BYTES_MAX: usize = 8192;
@@ -80,22 +79,6 @@ impl Pipe {
         let _slot = peer.has_descriptor().then(|| DESCRIPTORS.take(SocketKind::Internal)).flatten();
         self.terminated_tls = Some(Box::new(TerminatedTls { peer, _slot }));
         Ok(())
-    }
-
-    /// Waits until the peer has closed the connection, and buffers a limited amount of its input. Cancel safe.
-    pub(crate) async fn closed(&mut self) {
-        while !self.is_eof {
-            if self.buffer.len() >= READ_WHILE_WRITING_BYTES_MAX {
-                std::future::pending::<()>().await;
-            }
-            if self.stream.ready(Interest::READABLE).await.and_then(|_| self.fill_buffer()).is_err() {
-                return;
-            }
-        }
-    }
-
-    pub(crate) fn has_input(&self) -> bool {
-        !self.buffer.is_empty()
     }
 
     /// Returns whether the client uses TLS, with this process or with a proxy.
