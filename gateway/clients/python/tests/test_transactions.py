@@ -211,6 +211,31 @@ class RetryTest(FileTest):
         reader = self.connect()
         self.assert_held_until(store, reader.rollback)
 
+    def test_handler_with_a_second_connection_is_refused(self):
+        def store(message):
+            self.record(message)
+            with second:
+                second.execute("INSERT INTO ledger VALUES ('second')")
+
+        second = self.connect()
+        self.gateway.add("a")
+        with self.assertRaisesRegex(TransactionError, "write through the device's connection"):
+            self.device.receive(store, TIMEOUT)
+        self.assertTrue(self.device.receive(self.record, TIMEOUT))
+        self.assertEqual((self.ledger(), self.gateway.lines("/failed")), (["a"], []))
+
+    def test_handler_may_wait_for_another_database(self):
+        def store(message):
+            if attempts:
+                raise Wait from attempts.pop()
+            self.record(message)
+
+        attempts = [sqlite3.OperationalError("database is locked")] * 20
+        self.gateway.add("a")
+        with mock.patch("mqe_device._link.Backoff.wait"):
+            self.assertTrue(self.device.receive(store, TIMEOUT))
+        self.assertEqual(self.ledger(), ["a"])
+
     def test_handler_waits(self):
         def store(message):
             self.record(message)

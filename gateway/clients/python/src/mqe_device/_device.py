@@ -33,7 +33,7 @@ from ._inbox import Delivery, Inbox
 from ._link import Backoff, Link
 from ._lock import DatabaseLock
 from ._messages import BINARY, TEXT, Message, Put, check_address, encode, put_headers
-from ._storage_errors import database_outages, describe, is_temporary
+from ._storage_errors import SecondConnectionError, SecondConnectionGuard, database_outages, is_temporary
 from ._store import State, Store
 
 BACKOFF_FIRST_SECONDS = 0.1
@@ -110,6 +110,7 @@ class Device:
         self._settlement: _Settlement | None = None
         # The message to handle again. Polling for it would count towards the delivery limit.
         self._held: Delivery | None = None
+        self._connection_guard = SecondConnectionGuard()
         # Only the last uid can be unconfirmed. Urgent messages could displace it before it is repeated.
         if overtaking and (uid := self._store.last_handled()):
             self._settlement = _Settlement("DELETE", _message_path(uid))
@@ -430,10 +431,13 @@ class Device:
             self._hold(delivery)
             self._receiving.wait(wait.seconds)
             return False
+        except SecondConnectionError:
+            self._hold(delivery)
+            raise
         except (Exception, SystemExit) as error:
             if isinstance(error, Exception) and is_temporary(error):
                 self._hold(delivery)
-                _postpone(self._receiving, "store a message", Unavailable(describe(error)))
+                _postpone(self._receiving, "store a message", Unavailable(f"{type(error).__name__}: {error}"))
                 return False
             if isinstance(error, (TransactionError, StorageError)):
                 # The program is at fault, and not the message.
@@ -448,7 +452,9 @@ class Device:
         try:
             # A restart while the transaction waits for another connection is not the message's fault.
             with self._store.handling(delivery.message.uid), self._attempt.during(delivery.message.uid):
-                call_handler(handler, self._inbox.with_file(delivery))
+                message = self._inbox.with_file(delivery)
+                with self._connection_guard.watching():
+                    call_handler(handler, message)
         except (Reject, Release) as decision:
             # A handler that declines after any error must not give up a good message for a full disk.
             if is_temporary(decision):
