@@ -1,65 +1,100 @@
 package mqe.device;
 
+import java.io.File;
+import java.io.IOException;
 import java.sql.Connection;
+import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.Properties;
 import java.util.UUID;
+import java.util.logging.Level;
 import org.sqlite.JDBC;
 
 /**
- * Makes every COMMIT on a connection of org.xerial:sqlite-jdbc fail until {@link #release}. The driver has no hook that can do so.
+ * Makes every COMMIT on a JDBC connection fail until {@link #release}. No driver has a hook that can do so.
  *
- * <p>An empty database in memory is attached to the connection, so BEGIN IMMEDIATE includes it. A second connection reads that
- * database, and COMMIT then finds it locked.
+ * <p>An empty database is attached to the connection, so BEGIN IMMEDIATE includes it. A second connection reads that database, and
+ * COMMIT then finds it locked. The database is in memory if SQLite can lock one there, and otherwise in a temporary file.
  */
 final class CommitBlocker {
     private static final String PREFIX = "mqe_blocker_";
+    private static final String SUFFIX = ".db";
     /** The first tested version of SQLite in which a reader blocks a commit to memory. */
     private static final int MINOR_VERSION_MIN = 42;
 
     private final JdbcStorage storage;
+    /** Null if the driver has none. */
+    private final DriverHooks hooks;
     private final String name;
+    /** Null if the database is in memory. */
+    private File file;
     private Connection reader;
 
-    private CommitBlocker(JdbcStorage storage, String name) {
+    private CommitBlocker(JdbcStorage storage, DriverHooks hooks, String name) {
         this.storage = storage;
+        this.hooks = hooks;
         this.name = name;
     }
 
-    /** Returns null if SQLite is too old or allows no further database. It stays attached, because DETACH aborts open queries. */
-    static CommitBlocker attach(JdbcStorage storage) throws StorageException {
-        String version = (String) storage.query("SELECT sqlite_version()").get(0)[0];
-        if (Integer.parseInt(version.split("\\.")[1]) < MINOR_VERSION_MIN) {
-            return null;
-        }
+    /** Returns null if the driver allows no further database. It stays attached, because DETACH aborts open queries. */
+    static CommitBlocker attach(JdbcStorage storage, DriverHooks hooks) throws StorageException {
         for (Object[] database : storage.query("PRAGMA database_list")) {
-            if (((String) database[1]).startsWith(PREFIX)) {
-                return new CommitBlocker(storage, (String) database[1]);
+            CommitBlocker earlier = new CommitBlocker(storage, hooks, (String) database[1]);
+            String path = String.valueOf(database[2]);
+            earlier.file = path.endsWith(SUFFIX) ? new File(path) : null;
+            // The system may have cleaned up its temporary files.
+            if (earlier.name.startsWith(PREFIX) && (earlier.file == null || earlier.file.exists())) {
+                return earlier;
             }
         }
-        CommitBlocker blocker = new CommitBlocker(storage, PREFIX + UUID.randomUUID().toString().replace("-", ""));
+
+        CommitBlocker blocker = new CommitBlocker(storage, hooks, PREFIX + UUID.randomUUID().toString().replace("-", ""));
+        String version = (String) storage.query("SELECT sqlite_version()").get(0)[0];
         try {
-            // Without the empty key, an encrypted database would pass its own on.
-            storage.execute("ATTACH '" + blocker.uri() + "' AS " + blocker.name + " KEY ''");
-        } catch (StorageException e) {
-            if (StorageFailures.concernsDatabase(e)) {
-                throw e;
+            if (hooks == null || Integer.parseInt(version.split("\\.")[1]) < MINOR_VERSION_MIN) {
+                blocker.createFile();
             }
+            if (hooks != null) {
+                hooks.allowAnotherDatabase();
+            }
+            // Without the empty key, an encrypted database would pass its own on.
+            storage.run("ATTACH ? AS " + blocker.name + " KEY ''", blocker.location());
+            return blocker;
+        } catch (IOException | SQLException e) {
+            blocker.deleteFile();
+            if (e instanceof SQLException && StorageFailures.concernsDatabase(e)) {
+                throw new StorageException("the database failed: " + e.getMessage(), e);
+            }
+            Link.LOG.log(Level.FINE, "cannot attach the database that blocks commits", e);
             return null;
         }
-        return blocker;
     }
 
     /** Call this before the transaction begins. */
     void block() throws SQLException {
         // The application's locking_mode = EXCLUSIVE would keep the reader out. Only an access releases that lock.
         storage.run("PRAGMA " + name + ".locking_mode = NORMAL");
+        if (file != null) {
+            // The application's journal_mode applies to all its databases, and with WAL a reader blocks nothing.
+            storage.run("PRAGMA " + name + ".journal_mode = MEMORY");
+        }
         storage.run("PRAGMA " + name + ".user_version");
-        reader = JDBC.createConnection("jdbc:sqlite:" + uri(), new Properties());
+        reader = connect();
         try (Statement statement = reader.createStatement()) {
             statement.execute("BEGIN");
             statement.execute("PRAGMA user_version");
+        }
+    }
+
+    /** Returns whether a COMMIT has found the file locked. It then keeps further readers out until its transaction ends. */
+    boolean hasBlockedCommit() {
+        try (Connection connection = connect(); Statement statement = connection.createStatement()) {
+            statement.execute("PRAGMA busy_timeout = 0");
+            statement.execute("PRAGMA user_version");
+            return false;
+        } catch (SQLException e) {
+            return true;
         }
     }
 
@@ -71,7 +106,30 @@ final class CommitBlocker {
         }
     }
 
-    private String uri() {
-        return "file:/" + name + "?vfs=memdb&cache=private";
+    /** Writes the first page now, because a later commit must not fail in this file after it has succeeded in the main one. */
+    private void createFile() throws IOException {
+        file = File.createTempFile(PREFIX, SUFFIX);
+        file.deleteOnExit();
+        try (Connection connection = connect(); Statement statement = connection.createStatement()) {
+            statement.execute("PRAGMA user_version = 1");
+        } catch (SQLException e) {
+            throw new IOException("cannot write " + file, e);
+        }
+    }
+
+    private void deleteFile() {
+        if (file != null && !file.delete()) {
+            Link.LOG.log(Level.FINE, "cannot delete {0}", file);
+        }
+    }
+
+    private Connection connect() throws SQLException {
+        String url = "jdbc:sqlite:" + location();
+        // A container may have registered the driver with another class loader.
+        return hooks == null ? DriverManager.getConnection(url) : JDBC.createConnection(url, new Properties());
+    }
+
+    private String location() {
+        return file == null ? "file:/" + name + "?vfs=memdb&cache=private" : file.getPath();
     }
 }

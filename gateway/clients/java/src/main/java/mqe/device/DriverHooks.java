@@ -9,6 +9,8 @@ import org.sqlite.SQLiteConnection;
 
 /** Uses the hooks of the driver org.xerial:sqlite-jdbc to see the end of a transaction, and to interrupt every statement after it. */
 final class DriverHooks extends ProgressHandler implements SQLiteCommitListener {
+    private static final int SQLITE_LIMIT_ATTACHED = 7;
+
     private final SQLiteConnection connection;
     private boolean isWatching;
     private boolean hasEnded;
@@ -28,6 +30,16 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         hooks.connection.getDatabase();
         hooks.connection.addCommitListener(hooks);
         return hooks;
+    }
+
+    /** Raises the limit of attached databases by one, so that the application keeps as many as it had. */
+    void allowAnotherDatabase() throws SQLException {
+        try {
+            int limit = connection.getDatabase().limit(SQLITE_LIMIT_ATTACHED, -1);
+            connection.getDatabase().limit(SQLITE_LIMIT_ATTACHED, limit + 1);
+        } catch (LinkageError e) {
+            Link.LOG.log(Level.FINE, "the JDBC driver cannot change its limits", e);
+        }
     }
 
     void watch() {

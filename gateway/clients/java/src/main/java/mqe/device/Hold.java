@@ -8,10 +8,14 @@ import java.util.concurrent.TimeUnit;
  * <p>A wait returns false if the gateway has meanwhile removed the message or made it a dead letter.
  */
 final class Hold {
+    /** The attempts in a row after which a handler is taken to wait for the device's own lock. */
+    private static final int BUSY_HANDLERS_MAX = 7;
+
     private final Link link;
     private final String uid;
     private boolean isExcused;
     private long failures;
+    private int busyHandlers;
 
     Hold(Link link, String uid) {
         this.link = link;
@@ -25,10 +29,19 @@ final class Hold {
         return isStillDue();
     }
 
+    /** Throws if no retry can help. A handler runs under the device's write lock, so only another connection can be busy there. */
+    void checkHandlerFailure(Exception failure) {
+        busyHandlers = StorageFailures.isBusy(failure) ? busyHandlers + 1 : 0;
+        if (busyHandlers == BUSY_HANDLERS_MAX) {
+            throw TransactionMisuse.secondConnection(failure);
+        }
+    }
+
     /** Waits for the delay that the handler has requested. */
     boolean awaitRetry(int seconds) {
         excuse();
         failures = 0;
+        busyHandlers = 0;
         link.pause("the handler retries " + uid + " after " + seconds + " s", TimeUnit.SECONDS.toMillis(seconds));
         return isStillDue();
     }

@@ -84,8 +84,7 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
     public void onError(SQLException error) {
         boolean isOwner = Thread.currentThread() == owner;
         boolean isOurs = !isRunningOwnSql && (hooks == null ? isOwner : hooks.isInCall());
-        // The transaction has all its locks, so only the blocker's can be in the way.
-        boolean isAttempt = (isOurs && (mentions(error, NESTED_BEGIN) || (blocker != null && mentions(error, BUSY))))
+        boolean isAttempt = (isOurs && (mentions(error, NESTED_BEGIN) || isBlockedCommit(error)))
                 || (isOwner && mentions(error, END_IN_AUTO_COMMIT));
         if (isAttempt) {
             refuse();
@@ -142,6 +141,19 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
             }
         } catch (SQLException e) {
             Link.LOG.log(Level.FINEST, "the driver has set its flag, and found nothing to commit", e);
+        }
+    }
+
+    /** The transaction has all its locks, so only the blocker's can be in the way. Without hooks, the error may be another connection's. */
+    private boolean isBlockedCommit(SQLException error) {
+        if (blocker == null || !mentions(error, BUSY)) {
+            return false;
+        }
+        isRunningOwnSql = true;
+        try {
+            return hooks != null || blocker.hasBlockedCommit();
+        } finally {
+            isRunningOwnSql = false;
         }
     }
 

@@ -83,10 +83,10 @@ public final class JdbcStorage implements Storage {
     }
 
     JdbcGuard newGuard() throws StorageException {
-        CommitBlocker blocker = hooks == null ? null : CommitBlocker.attach(this);
+        CommitBlocker blocker = CommitBlocker.attach(this, hooks);
         if (blocker == null && !hasWarned) {
             hasWarned = true;
-            Link.LOG.warning("a handler's SQL COMMIT cannot be stopped; that needs org.xerial:sqlite-jdbc 3.42 and a free ATTACH slot");
+            Link.LOG.warning("a handler's SQL COMMIT cannot be stopped; that needs a free ATTACH slot and a temporary file");
         }
         return new JdbcGuard(this, connection, hooks, blocker);
     }

@@ -188,8 +188,7 @@ final class Link {
 
     /** Backs off after a number of failures of the device's own storage. */
     void awaitStorage(Throwable cause, long count) {
-        String advice = StorageFailures.isBusy(cause) ? "; a handler must write through the device's connection, not a second one" : "";
-        String description = "waiting for the device's storage: " + cause + advice;
+        String description = "waiting for the device's storage: " + cause;
         LOG.log(count == 1 ? Level.WARNING : Level.FINE, "{0}", description);
         pause(description, backoffMillis(count));
     }

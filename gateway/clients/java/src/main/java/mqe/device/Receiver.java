@@ -114,7 +114,7 @@ final class Receiver {
             GuardedTransaction guarded = new GuardedTransaction(database);
             Transaction transaction = new Transaction(outbox, guarded, true);
             try {
-                guarded.<E>run(passed -> this.<E>call(handler, message, passed), transaction, message.uid());
+                guarded.<E>run(passed -> this.<E>call(handler, message, passed, hold), transaction, message.uid());
             } catch (Throwable failure) {
                 if (failure instanceof TransactionMisuse || StorageFailures.concernsDatabase(failure) || !guarded.hasCalledWork()) {
                     // Any other message would have failed too, so this does not count.
@@ -144,7 +144,7 @@ final class Receiver {
     }
 
     /** Calls the handler. If it gives up after its storage was full or busy, that failure is thrown instead. */
-    private <E extends Exception> void call(Handler<E> handler, Message message, Transaction transaction)
+    private <E extends Exception> void call(Handler<E> handler, Message message, Transaction transaction, Hold hold)
             throws E, StorageException {
         marker.begin(message.uid());
         try (TemporaryFailures caught = TemporaryFailures.watch()) {
@@ -159,6 +159,9 @@ final class Receiver {
             if (transaction.refusal() != null) {
                 caught.rethrow();
             }
+        } catch (Exception failure) {
+            hold.checkHandlerFailure(failure);
+            throw failure;
         } finally {
             // A restart while the commit waits for another connection is not the message's fault.
             marker.end();

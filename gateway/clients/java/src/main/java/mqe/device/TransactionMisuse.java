@@ -24,6 +24,11 @@ final class TransactionMisuse extends IllegalStateException {
                 + " disk, so prepare it in each call, or use Storage.execute", cause);
     }
 
+    static TransactionMisuse secondConnection(Throwable cause) {
+        return new TransactionMisuse("a handler keeps finding a database locked; write through the device's connection, because a second"
+                + " one waits for the device's own transaction. For another database, catch the error and call retryAfter", cause);
+    }
+
     static TransactionMisuse logWriter() {
         return new TransactionMisuse("DriverManager's log writer was replaced during a handler or Work, which can hide a failed commit;"
                 + " call setLogWriter before the device runs", null);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.File;
 import java.io.PrintWriter;
 import java.io.StringWriter;
 import java.lang.reflect.InvocationHandler;
@@ -32,6 +33,8 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.sqlite.ProgressHandler;
+import org.sqlite.SQLiteConnection;
+import org.sqlite.SQLiteLimits;
 
 /** What JDBC programs do with transactions. */
 class TransactionTest extends Fixture {
@@ -176,10 +179,10 @@ class TransactionTest extends Fixture {
     }
 
     @Test
-    void driverWithoutHooksStopsAllButSqlCommit() throws Exception {
+    void driverWithoutHooksCommitsNothing() throws Exception {
         storage = new JdbcStorage(rewriting(sql -> sql));
         device = Device.open(options(gateway.url()), storage);
-        for (Misuse misuse : EnumSet.complementOf(EnumSet.of(Misuse.SQL_COMMIT, Misuse.RETRY_AFTER_ROLLBACK))) {
+        for (Misuse misuse : EnumSet.complementOf(EnumSet.of(Misuse.RETRY_AFTER_ROLLBACK))) {
             expectMisuse((message, transaction) -> {
                 record(message, transaction);
                 perform(misuse);
@@ -291,6 +294,51 @@ class TransactionTest extends Fixture {
             record(message, transaction);
             sql("COMMIT");
         });
+        expectRecovery();
+    }
+
+    @Test
+    void commitIsBlockedAfterTheTemporaryFileIsGoneAndTheJournalModeHasChanged() throws Exception {
+        storage = new JdbcStorage(rewriting(sql -> sql));
+        device = Device.open(options(gateway.url()), storage);
+        device.transaction(transaction -> { });
+        storage.query("PRAGMA journal_mode = WAL");
+        Handler<SQLException> handler = (message, transaction) -> {
+            record(message, transaction);
+            sql("COMMIT");
+        };
+        expectMisuse(handler);
+
+        List<Object[]> databases = storage.query("PRAGMA database_list");
+        assertTrue(new File((String) databases.get(databases.size() - 1)[2]).delete());
+        expectMisuse(handler);
+        expectRecovery();
+    }
+
+    @Test
+    void commitIsBlockedAlthoughTheApplicationAllowsNoFurtherDatabase() throws Exception {
+        connection.unwrap(SQLiteConnection.class).setLimit(SQLiteLimits.SQLITE_LIMIT_ATTACHED, 0);
+        expectMisuse((message, transaction) -> {
+            record(message, transaction);
+            sql("COMMIT");
+        });
+        expectRecovery();
+        assertThrows(SQLException.class, () -> sql("ATTACH ':memory:' AS other"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void handlerWithASecondConnectionIsRefused(boolean hasHooks) throws Exception {
+        storage = new JdbcStorage(hasHooks ? connection : rewriting(sql -> sql));
+        device = Device.open(options(gateway.url()), storage);
+        try (Connection second = DriverManager.getConnection(connection.getMetaData().getURL());
+                Statement statement = second.createStatement()) {
+            statement.execute("PRAGMA busy_timeout = 0");
+            gateway.script("/next", ORDER);
+            Executable run = () -> device.run((message, transaction) -> statement.execute("INSERT INTO ledger VALUES ('second')"));
+            assertTrue(assertThrows(IllegalStateException.class, run).getMessage().contains("write through the device's connection"));
+        }
+        assertItems(gateway.verdicts("u1"));
         expectRecovery();
     }
 
