@@ -6,6 +6,7 @@ import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.List;
 import java.util.Properties;
 import java.util.UUID;
 import java.util.logging.Level;
@@ -39,12 +40,12 @@ final class CommitBlocker {
 
     /** Returns null if the driver allows no further database. It stays attached, because DETACH aborts open queries. */
     static CommitBlocker attach(JdbcStorage storage, DriverHooks hooks) throws StorageException {
-        for (Object[] database : storage.query("PRAGMA database_list")) {
+        List<Object[]> databases = storage.query("PRAGMA database_list");
+        for (Object[] database : databases) {
             CommitBlocker earlier = new CommitBlocker(storage, hooks, (String) database[1]);
             String path = String.valueOf(database[2]);
             earlier.file = path.endsWith(SUFFIX) ? new File(path) : null;
-            // The system may have cleaned up its temporary files.
-            if (earlier.name.startsWith(PREFIX) && (earlier.file == null || earlier.file.exists())) {
+            if (earlier.name.startsWith(PREFIX) && (earlier.file == null || earlier.refreshFile())) {
                 return earlier;
             }
         }
@@ -53,13 +54,17 @@ final class CommitBlocker {
         String version = (String) storage.query("SELECT sqlite_version()").get(0)[0];
         try {
             if (hooks == null || Integer.parseInt(version.split("\\.")[1]) < MINOR_VERSION_MIN) {
-                blocker.createFile();
+                blocker.createFile(String.valueOf(databases.get(0)[2]));
             }
             if (hooks != null) {
                 hooks.allowAnotherDatabase();
             }
             // Without the empty key, an encrypted database would pass its own on.
             storage.run("ATTACH ? AS " + blocker.name + " KEY ''", blocker.location());
+            if (blocker.file != null) {
+                blocker.file.deleteOnExit();
+                blocker.refreshFile();
+            }
             return blocker;
         } catch (IOException | SQLException e) {
             blocker.deleteFile();
@@ -75,10 +80,6 @@ final class CommitBlocker {
     void block() throws SQLException {
         // The application's locking_mode = EXCLUSIVE would keep the reader out. Only an access releases that lock.
         storage.run("PRAGMA " + name + ".locking_mode = NORMAL");
-        if (file != null) {
-            // The application's journal_mode applies to all its databases, and with WAL a reader blocks nothing.
-            storage.run("PRAGMA " + name + ".journal_mode = MEMORY");
-        }
         storage.run("PRAGMA " + name + ".user_version");
         reader = connect();
         try (Statement statement = reader.createStatement()) {
@@ -87,8 +88,11 @@ final class CommitBlocker {
         }
     }
 
-    /** Returns whether a COMMIT has found the file locked. It then keeps further readers out until its transaction ends. */
-    boolean hasBlockedCommit() {
+    /** Returns whether a busy error can be that of a COMMIT, which keeps further readers out of the file until its transaction ends. */
+    boolean explainsBusyError() {
+        if (file == null) {
+            return true;
+        }
         try (Connection connection = connect(); Statement statement = connection.createStatement()) {
             statement.execute("PRAGMA busy_timeout = 0");
             statement.execute("PRAGMA user_version");
@@ -107,14 +111,29 @@ final class CommitBlocker {
     }
 
     /** Writes the first page now, because a later commit must not fail in this file after it has succeeded in the main one. */
-    private void createFile() throws IOException {
-        file = File.createTempFile(PREFIX, SUFFIX);
-        file.deleteOnExit();
+    private void createFile(String mainPath) throws IOException {
+        try {
+            file = File.createTempFile(PREFIX, SUFFIX);
+        } catch (IOException e) {
+            file = File.createTempFile(PREFIX, SUFFIX, new File(mainPath).getAbsoluteFile().getParentFile());
+        }
         try (Connection connection = connect(); Statement statement = connection.createStatement()) {
             statement.execute("PRAGMA user_version = 1");
         } catch (SQLException e) {
             throw new IOException("cannot write " + file, e);
         }
+    }
+
+    /** Keeps the system from cleaning the file up, and returns whether it can still block. */
+    private boolean refreshFile() {
+        try {
+            // The application's journal_mode applies to all its databases, and with WAL a reader blocks nothing.
+            storage.run("PRAGMA " + name + ".journal_mode = MEMORY");
+        } catch (SQLException e) {
+            Link.LOG.log(Level.FINE, "an open query keeps the database that blocks commits in WAL mode", e);
+            return false;
+        }
+        return file.setLastModified(System.currentTimeMillis());
     }
 
     private void deleteFile() {

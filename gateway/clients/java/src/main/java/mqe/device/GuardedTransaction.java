@@ -113,8 +113,7 @@ final class GuardedTransaction {
         try {
             storage.execute("RELEASE mqe_work");
         } catch (StorageException | RuntimeException e) {
-            // SQLite reports this as a busy database.
-            if (String.valueOf(e.getMessage()).contains("statements in progress")) {
+            if (StorageFailures.hasOpenStatement(e)) {
                 throw TransactionMisuse.openStatement(e);
             }
             if (StorageFailures.concernsDatabase(e)) {

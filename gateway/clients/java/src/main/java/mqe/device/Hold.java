@@ -31,6 +31,9 @@ final class Hold {
 
     /** Throws if no retry can help. A handler runs under the device's write lock, so only another connection can be busy there. */
     void checkHandlerFailure(Exception failure) {
+        if (StorageFailures.isBusy(failure) && StorageFailures.hasOpenStatement(failure)) {
+            throw TransactionMisuse.openStatement(failure);
+        }
         busyHandlers = StorageFailures.isBusy(failure) ? busyHandlers + 1 : 0;
         if (busyHandlers == BUSY_HANDLERS_MAX) {
             throw TransactionMisuse.secondConnection(failure);

@@ -94,6 +94,8 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
                 abort = failure;
                 stopWrites();
             }
+        } else if (isOwner && !isOurs && !isRunningOwnSql && mentions(error, BUSY)) {
+            TemporaryFailures.noteOtherConnection(databaseFailure(error));
         }
     }
 
@@ -144,14 +146,13 @@ final class JdbcGuard implements SqlErrorListeners.Listener {
         }
     }
 
-    /** The transaction has all its locks, so only the blocker's can be in the way. Without hooks, the error may be another connection's. */
     private boolean isBlockedCommit(SQLException error) {
         if (blocker == null || !mentions(error, BUSY)) {
             return false;
         }
         isRunningOwnSql = true;
         try {
-            return hooks != null || blocker.hasBlockedCommit();
+            return blocker.explainsBusyError();
         } finally {
             isRunningOwnSql = false;
         }

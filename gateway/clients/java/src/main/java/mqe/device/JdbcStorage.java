@@ -84,9 +84,11 @@ public final class JdbcStorage implements Storage {
 
     JdbcGuard newGuard() throws StorageException {
         CommitBlocker blocker = CommitBlocker.attach(this, hooks);
-        if (blocker == null && !hasWarned) {
+        if ((blocker == null || hooks == null) && !hasWarned) {
             hasWarned = true;
-            Link.LOG.warning("a handler's SQL COMMIT cannot be stopped; that needs a free ATTACH slot and a temporary file");
+            Link.LOG.warning(blocker == null
+                    ? "a handler's SQL COMMIT cannot be stopped; that needs a free ATTACH slot and a temporary file"
+                    : "a handler's writes after SQL ROLLBACK cannot be stopped; that needs org.xerial:sqlite-jdbc 3.31 or later");
         }
         return new JdbcGuard(this, connection, hooks, blocker);
     }

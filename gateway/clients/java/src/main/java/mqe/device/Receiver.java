@@ -147,7 +147,8 @@ final class Receiver {
     private <E extends Exception> void call(Handler<E> handler, Message message, Transaction transaction, Hold hold)
             throws E, StorageException {
         marker.begin(message.uid());
-        try (TemporaryFailures caught = TemporaryFailures.watch()) {
+        TemporaryFailures caught = TemporaryFailures.watch();
+        try {
             try {
                 handler.handle(message, transaction);
             } catch (Exception failure) {
@@ -156,13 +157,20 @@ final class Receiver {
                 }
                 throw failure;
             }
-            if (transaction.refusal() != null) {
+            String refusal = transaction.refusal();
+            if (refusal != null) {
                 caught.rethrow();
             }
+            if (refusal != null && refusal.startsWith("/reject")) {
+                caught.rethrowOfOtherConnection();
+            }
         } catch (Exception failure) {
-            hold.checkHandlerFailure(failure);
+            if (!(failure instanceof TransactionMisuse) && !caught.hasSharedCacheLock()) {
+                hold.checkHandlerFailure(failure);
+            }
             throw failure;
         } finally {
+            caught.close();
             // A restart while the commit waits for another connection is not the message's fault.
             marker.end();
         }

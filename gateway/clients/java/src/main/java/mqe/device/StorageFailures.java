@@ -13,6 +13,8 @@ final class StorageFailures {
     private static final int CAUSES_MAX = 32;
     /** Java has no error code for a full disk. These are the texts of Unix, Android and Windows. */
     private static final Pattern DISK_FULL = Pattern.compile("No space left on device|Dis[ck] quota exceeded|not enough space on the disk");
+    private static final Pattern SHARED_CACHE = Pattern.compile("(?i)shared.?cache");
+    private static final Pattern OPEN_STATEMENT = Pattern.compile("statements in progress");
     private static final Pattern CLOSED_STATEMENT = Pattern.compile("statement is not executing|statement has been finalized");
 
     /** The failures that concern the database rather than a statement. A full disk also appears as an I/O or open error. */
@@ -55,6 +57,15 @@ final class StorageFailures {
         return kind(failure) == Kind.BUSY;
     }
 
+    static boolean isSharedCacheLock(Throwable failure) {
+        return isBusy(failure) && mentions(failure, SHARED_CACHE);
+    }
+
+    /** SQLite reports this as a busy database. */
+    static boolean hasOpenStatement(Throwable failure) {
+        return mentions(failure, OPEN_STATEMENT);
+    }
+
     static boolean usesClosedStatement(Throwable failure) {
         for (Throwable cause : chain(failure)) {
             if (cause instanceof SQLException && CLOSED_STATEMENT.matcher(String.valueOf(cause.getMessage())).find()) {
@@ -73,6 +84,15 @@ final class StorageFailures {
         return chain;
     }
 
+    private static boolean mentions(Throwable failure, Pattern text) {
+        for (Throwable cause : chain(failure)) {
+            if (text.matcher(cause.toString()).find()) {
+                return true;
+            }
+        }
+        return false;
+    }
+
     private static Kind kind(Throwable failure) {
         for (Throwable cause : chain(failure)) {
             if (cause instanceof IOException && DISK_FULL.matcher(String.valueOf(cause.getMessage())).find()) {
@@ -81,7 +101,7 @@ final class StorageFailures {
             // Other databases use the same numbers for other errors.
             boolean isSqlite = cause instanceof SQLException && cause.toString().toLowerCase(Locale.ROOT).contains("sqlite");
             int code = isSqlite ? ((SQLException) cause).getErrorCode() & 0xff : 0;
-            if (code == Kind.LOCKED.code && cause.toString().toLowerCase(Locale.ROOT).matches("(?s).*shared.?cache.*")) {
+            if (code == Kind.LOCKED.code && SHARED_CACHE.matcher(cause.toString()).find()) {
                 return Kind.BUSY;
             }
             for (Kind kind : Kind.values()) {

@@ -5,6 +5,7 @@ final class TemporaryFailures implements AutoCloseable {
     private static final ThreadLocal<TemporaryFailures> ACTIVE = new ThreadLocal<>();
 
     private StorageException latest;
+    private StorageException ofOtherConnection;
 
     private TemporaryFailures() {
     }
@@ -23,6 +24,25 @@ final class TemporaryFailures implements AutoCloseable {
             active.latest = failure;
         }
         return failure;
+    }
+
+    /** Records that another connection was busy, which may have waited for the device's transaction. */
+    static void noteOtherConnection(StorageException failure) {
+        TemporaryFailures active = ACTIVE.get();
+        if (active != null) {
+            active.ofOtherConnection = failure;
+        }
+    }
+
+    /** Returns whether the device's own connection has waited for another one with the same cache. */
+    boolean hasSharedCacheLock() {
+        return StorageFailures.isSharedCacheLock(latest);
+    }
+
+    void rethrowOfOtherConnection() throws StorageException {
+        if (ofOtherConnection != null) {
+            throw ofOtherConnection;
+        }
     }
 
     /** Throws the latest failure, if there is one. */

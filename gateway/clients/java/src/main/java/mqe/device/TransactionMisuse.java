@@ -15,7 +15,7 @@ final class TransactionMisuse extends IllegalStateException {
     }
 
     static TransactionMisuse openStatement(Throwable cause) {
-        return new TransactionMisuse("a handler or Work returned while a statement that writes was open, so nothing can commit;"
+        return new TransactionMisuse("a handler or Work returned or set a savepoint while a statement that writes was open;"
                 + " close the result of each statement with RETURNING", cause);
     }
 

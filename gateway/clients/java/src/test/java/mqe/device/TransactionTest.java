@@ -307,10 +307,15 @@ class TransactionTest extends Fixture {
             record(message, transaction);
             sql("COMMIT");
         };
+        try (Statement statement = connection.createStatement(); ResultSet rows = statement.executeQuery("SELECT * FROM sqlite_master")) {
+            assertTrue(rows.next());
+            expectMisuse(handler);
+        }
         expectMisuse(handler);
 
-        List<Object[]> databases = storage.query("PRAGMA database_list");
-        assertTrue(new File((String) databases.get(databases.size() - 1)[2]).delete());
+        for (Object[] database : storage.query("PRAGMA database_list")) {
+            assertTrue(!((String) database[1]).startsWith("mqe_") || new File((String) database[2]).delete());
+        }
         expectMisuse(handler);
         expectRecovery();
     }
@@ -337,6 +342,13 @@ class TransactionTest extends Fixture {
             gateway.script("/next", ORDER);
             Executable run = () -> device.run((message, transaction) -> statement.execute("INSERT INTO ledger VALUES ('second')"));
             assertTrue(assertThrows(IllegalStateException.class, run).getMessage().contains("write through the device's connection"));
+
+            gateway.script("/next", ORDER);
+            Executable reject = () -> device.run((message, transaction) -> {
+                assertThrows(SQLException.class, () -> statement.execute("INSERT INTO ledger VALUES ('second')"));
+                transaction.reject(2195);
+            });
+            assertThrows(IllegalStateException.class, reject);
         }
         assertItems(gateway.verdicts("u1"));
         expectRecovery();
