@@ -105,9 +105,8 @@ pub(crate) struct DeviceServer {
 }
 
 impl DeviceServer {
-    /// Returns whether an MQTT connection is a proxy's, whose close does not show what its client has read.
-    fn distrusts_close(&self, origin: &core_connection::ClientOrigin, has_proxied_request: bool) -> bool {
-        let is_proxied = has_proxied_request || origin.has_proxy_header || origin.listener.behind_proxy;
+    /// Returns whether a connection is a proxy's, so that it is no evidence of what the device has read.
+    fn distrusts_connection(&self, is_proxied: bool) -> bool {
         is_proxied && !self.counts_proxied_deliveries
     }
 }

@@ -220,7 +220,6 @@ pub(crate) struct Pipe {
     read_bytes: usize,
     /// Whether the peer has sent anything.
     has_received: bool,
-    pub(crate) has_proxy_header: bool,
     client_attempted_tls: bool,
     terminated_tls: Option<Box<proxy::TerminatedTls>>,
     /// Declared after the stream, so that the socket is closed before its slot is released.
@@ -238,7 +237,6 @@ impl Pipe {
             tolerates_slow_link: false,
             read_bytes,
             has_received: false,
-            has_proxy_header: false,
             client_attempted_tls: false,
             terminated_tls: None,
             _slot: None,

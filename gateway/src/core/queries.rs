@@ -55,6 +55,14 @@ impl Core {
         self.stores.area.first_suspect(name).is_some()
     }
 
+    /// Returns how many more deliveries of a device's suspect may fail, or `None` if there is no limit.
+    pub(crate) fn failures_left(&self, name: &DeviceName) -> Option<u8> {
+        let limit = self.placement.rules(name, &self.stores).deliveries_max;
+        let failures =
+            self.stores.area.first_suspect(name).map_or(0, |suspect| suspect.failures.unwrap_or(limit));
+        (limit > 0).then(|| limit.saturating_sub(failures))
+    }
+
     /// Returns a page with at most one member of a group, or `None` if there is no such group.
     pub(crate) fn next_member(
         &self,

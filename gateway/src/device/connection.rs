@@ -26,7 +26,7 @@ use super::core_connection::{
 use super::peer_link::Link;
 use super::pending_logins::PendingLogin;
 use super::puts::{self, Submission};
-use super::{DeviceServer, handshake, mover};
+use super::{BLOCKING_DELIVERIES, DeviceServer, handshake, mover};
 use crate::clock;
 use crate::core::{
     Command, DeviceCommand, DeviceLogin, DeviceOutput, DownloadCommand, DownloadSource, Lane, SessionCommand,
@@ -76,6 +76,7 @@ pub(super) async fn serve(
             return;
         };
         let Ok(core_conn) = CoreConnection::open(&server, &core).await else { return };
+        let is_proxied = server.distrusts_connection(origin.listener.behind_proxy);
         let state_machine = DeviceConnection::new(clock::instant(), server.limits, server.handshake_timeout);
         let mut connection = Connection {
             server: &server,
@@ -85,6 +86,7 @@ pub(super) async fn serve(
             queued_puts: Vec::new(),
             last_put_was_busy: false,
             origin: Some(origin),
+            is_proxied,
             pending_login: Some(pending_login),
             device: None,
             paused_until: None,
@@ -171,6 +173,8 @@ struct Connection<'a> {
     /// The entry among the pending logins, held until HELLO.
     pending_login: Option<PendingLogin<'a>>,
     origin: Option<ClientOrigin>,
+    /// Whether the socket is a proxy's, and its close is no evidence of what the device has read.
+    is_proxied: bool,
     /// The device's name, known after HELLO.
     device: Option<DeviceName>,
     /// The time until which reads are paused, because the device exceeded its request rate.
@@ -295,11 +299,16 @@ impl<'a> Connection<'a> {
             self.unsettled.retain(|_, deliveries| *deliveries >= SUSPECT_DELIVERIES);
             let uids = self.unsettled.keys().copied().collect();
             self.core_conn.send_session_command(SessionCommand::SuspectedPoison { device, uids }).await?;
-        } else if let Some((uid, _)) = self.unsettled.pop_first()
+        } else if let Some((uid, deliveries)) = self.unsettled.pop_first()
             && matches!(failure, Failure::Closed)
             && self.transport.pipe.peer_read_all_output()
         {
-            self.core_conn.count_failed_delivery(device, uid).await?;
+            let can_retract = self.transport.state_machine.retracts_failure().is_some();
+            if !self.is_proxied || can_retract {
+                self.core_conn.count_failed_delivery(device, uid).await?;
+            } else if deliveries >= BLOCKING_DELIVERIES {
+                self.core_conn.send_session_command(SessionCommand::Blocked { device, uid }).await?;
+            }
         }
         Err(failure.into())
     }
@@ -456,7 +465,7 @@ impl<'a> Connection<'a> {
             core.send(Lane::Control, Command::Device(DeviceCommand::Download(enable))).await?;
         }
         if let Some(device) = self.device
-            && self.transport.state_machine.retracts_failure()
+            && self.transport.state_machine.retracts_failure() == Some(true)
         {
             core.send(Lane::Control, Command::Session(SessionCommand::RetractFailure { device })).await?;
         }

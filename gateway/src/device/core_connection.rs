@@ -109,7 +109,6 @@ pub(super) struct ClientOrigin {
     pub(super) opened: OpeningOrder,
     pub(super) listener: Arc<DeviceListener>,
     pub(super) address: SocketAddr,
-    pub(super) has_proxy_header: bool,
     pub(super) certificate: Option<Arc<Certificate>>,
 }
 

@@ -68,7 +68,6 @@ pub(super) async fn accept<'a>(
 ) -> Option<(Pipe, ClientOrigin, PendingLogin<'a>)> {
     tracing::debug!("connected");
     pipe.tolerate_slow_link();
-    let has_proxy_header = pipe.has_proxy_header;
     let mut pending_login = server.traffic.pending_logins.register(conn, over_limit.is_some());
     if let Some(acceptor) = server.certificates.for_devices(&listener).filter(|_| !pipe.is_secured()) {
         // Boxed to keep the task small.
@@ -81,11 +80,7 @@ pub(super) async fn accept<'a>(
         };
     }
     let certificate = pipe.client_certificate().map(Arc::new);
-    Some((
-        pipe,
-        ClientOrigin { listener, opened, address: peer, has_proxy_header, certificate },
-        pending_login,
-    ))
+    Some((pipe, ClientOrigin { listener, opened, address: peer, certificate }, pending_login))
 }
 
 async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration, needs_tls: Bytes) -> Option<Pipe> {

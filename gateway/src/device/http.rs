@@ -3,12 +3,14 @@
 //! `routes` turns requests into calls to a device's `session`, a task that all of the device's requests
 //! share.
 
+mod failures;
 mod headers;
 mod messages;
 mod origin;
 mod problem;
 mod proxies;
 mod range;
+mod redeliveries;
 mod routes;
 mod session;
 
@@ -22,13 +24,15 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use mqe::{ConnId, DeviceName, Uid};
+use mqe::ConnId;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 pub(super) use messages::body_path;
+pub(super) use redeliveries::Redeliveries;
 pub(super) use routes::router;
 
+use self::failures::SentRedelivery;
 pub(super) use self::headers::MediaType;
 use super::core_connection::ClientOrigin;
 use super::{DeviceServer, handshake};
@@ -55,22 +59,25 @@ struct Connection {
     receipt: ReadReceipt,
     unsent: UnsentLimiter,
     /// The message in the last response, if it had been delivered before.
-    redelivered: Arc<Mutex<Option<(DeviceName, Uid)>>>,
+    redelivered: Arc<Mutex<Option<SentRedelivery>>>,
 }
 
 impl Connection {
     /// Records the redelivered message in the current response, and returns the one from the previous
     /// response.
-    fn replace_redelivered(&self, message: Option<(DeviceName, Uid)>) -> Option<(DeviceName, Uid)> {
+    fn replace_redelivered(&self, message: Option<SentRedelivery>) -> Option<SentRedelivery> {
         self.receipt.request(message.is_some());
         std::mem::replace(&mut self.redelivered.lock().unwrap_or_else(PoisonError::into_inner), message)
     }
 
-    /// Reports that the client has read the last response. A redelivered message in it counts as a failed
+    /// Reports that the client has read the last response. A redelivered message in it can count as a failed
     /// delivery unless the client has settled it.
     async fn on_response_read(&self, server: &DeviceServer) {
-        if let Some((device, uid)) = self.replace_redelivered(None) {
-            let failed = Command::Session(SessionCommand::FailedDelivery { device, uid });
+        if let Some(sent) = self.replace_redelivered(None)
+            && sent.on_read(server)
+        {
+            let failed =
+                Command::Session(SessionCommand::FailedDelivery { device: sent.device, uid: sent.uid });
             // Ignore the error: if the core has stopped, there is no count to update.
             let _ = server.core.connection().send(Lane::Control, failed).await;
         }

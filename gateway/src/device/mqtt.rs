@@ -96,7 +96,7 @@ pub(super) async fn serve(
             handshake::accept(&server, conn, accepted, listener, Bytes::new()).await
         {
             let mut wire = PacketStream::new(pipe, server.write_stall);
-            wire.is_proxied = server.distrusts_close(&origin, false);
+            wire.is_proxied = server.distrusts_connection(origin.listener.behind_proxy);
             run_connection(&server, &core, wire, origin, pending_login).await;
         }
     }
@@ -134,7 +134,7 @@ async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: ClientOri
         server.traffic.pending_logins.register(conn, false),
     );
     let mut wire = PacketStream::new(pipe, server.write_stall).over_websocket();
-    wire.is_proxied = server.distrusts_close(&origin, is_proxied);
+    wire.is_proxied = server.distrusts_connection(is_proxied);
     run_connection(&server, &core, wire, origin, pending_login).instrument(span).await;
 }
 

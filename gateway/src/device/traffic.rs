@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::bucket::TokenBucket;
+use super::http::Redeliveries;
 use super::mqtt::TakeoverRegistry;
 use super::pending_logins::PendingLogins;
 use crate::net::{DESCRIPTORS, SocketKind};
@@ -28,6 +29,7 @@ const RETRY_MAX: Duration = Duration::from_secs(300);
 pub(crate) struct TrafficLimiter {
     pub(super) pending_logins: PendingLogins,
     pub(super) takeovers: TakeoverRegistry,
+    pub(super) redeliveries: Redeliveries,
     slots: Semaphore,
     login_rate: Mutex<TokenBucket>,
     /// Spreads the retry times of refused logins, so that devices return at the rate at which they can be
@@ -99,6 +101,7 @@ impl TrafficLimiter {
         Self {
             pending_logins: PendingLogins::new(limits.device_connections_max),
             takeovers: TakeoverRegistry::default(),
+            redeliveries: Redeliveries::default(),
             slots: Semaphore::new(limits.device_connections_max as usize),
             login_rate: Mutex::new(hellos),
             login_retries: Mutex::new(hellos),

@@ -59,7 +59,6 @@ impl Pipe {
                         _ => None,
                     });
                     socket.read_exact(buffer.get_mut(consumed..length).ok_or(ProxyError::Invalid)?).await?;
-                    self.has_proxy_header = true;
                     return Ok(ProxiedClient { address, chain });
                 }
                 Err(proxy_header::Error::BufferTooShort) if available > consumed => {

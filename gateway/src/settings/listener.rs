@@ -115,7 +115,7 @@ impl Config {
             };
         }
         let own = [
-            listener_of!(devices, Native),
+            listener_of!(devices, Native, behind_proxy),
             listener_of!(mqtt, Mqtt, identity, proxies, behind_proxy),
             listener_of!(http, Http, identity, proxies, behind_proxy),
         ];
@@ -162,8 +162,6 @@ impl Config {
             format!("listener {name:?} needs an address, such as listen = \"0.0.0.0:8883\"")
         } else if *protocol == DeviceProtocol::Native && *identity != IdentitySource::ClientId {
             format!("listener {name:?}: identity applies only to MQTT clients")
-        } else if *protocol == DeviceProtocol::Native && listener.behind_proxy {
-            format!("listener {name:?}: behind_proxy applies only to MQTT and HTTP")
         } else {
             return None;
         })

@@ -144,6 +144,8 @@ section! {
         certificate_name: CertificateName = CertificateName::CommonName;
         /// Maximum data in a TLS record that is sent to a device, in bytes.
         tls_record_bytes_max: u32 = TLS_RECORD_BYTES_MAX, in TLS_RECORD_BYTES_MIN..=TLS_RECORD_BYTES_MAX;
+        /// Whether native devices connect through a proxy, whose close is no evidence of a failed delivery.
+        behind_proxy: bool = false;
         /// How devices are created.
         onboarding: Onboarding = Onboarding::Auto;
         /// Devices to create at startup.

@@ -4,7 +4,7 @@ mod polls;
 mod proxies;
 mod repeats;
 mod semantics;
-mod websocket;
+pub(crate) mod websocket;
 mod with_mqtt;
 
 use std::io::{Read, Write};

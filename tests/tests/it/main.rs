@@ -67,6 +67,7 @@ mod mqi;
 mod mqsc_cases;
 mod mqsc_scripts;
 mod mqtt;
+mod nginx;
 mod operating;
 mod operators;
 mod order;

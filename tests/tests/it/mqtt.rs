@@ -7,7 +7,7 @@ mod deliveries;
 mod firmware;
 mod libraries;
 mod logins;
-mod proxies;
+pub(crate) mod proxies;
 mod publications;
 mod records;
 mod subscriptions;
@@ -23,7 +23,7 @@ use mq_wire::{Ccsid, DataDescription, Mqmd, MsgType, Persistence, PropertyValue,
 
 use crate::{GATEWAY, expect_refusal, run_tool};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const OUT: &str = "devices/DEV1/out/DEV.QUEUE.1";
 
 /// Starts a service with MQTT and HTTP listeners.

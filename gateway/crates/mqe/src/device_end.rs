@@ -158,7 +158,7 @@ pub struct Device {
     pending_get: Option<RequestId>,
     should_get: bool,
     early_get: bool,
-    retracts_failure: bool,
+    retracts_failure: Option<bool>,
     /// Puts that are not yet durable in the device's store.
     unpersisted_puts: BTreeSet<Sequence>,
     /// Puts whose outcome is not yet durable in the device's store. They still count against the credit.
@@ -206,7 +206,7 @@ impl Device {
             refusals_sent: BTreeSet::new(),
             pending_get: None,
             early_get: false,
-            retracts_failure: false,
+            retracts_failure: None,
             unpersisted_puts: BTreeSet::new(),
             unpersisted_outcomes: BTreeSet::new(),
             highest_sent: Sequence(0),
@@ -227,7 +227,7 @@ impl Device {
     /// Sets whether the next HELLO states that the device's last connection did not end in a crash.
     #[doc(hidden)]
     pub fn set_retracts_failure(&mut self, retracts_failure: bool) {
-        self.retracts_failure = retracts_failure;
+        self.retracts_failure = Some(retracts_failure);
     }
 
     /// Starts a new connection. Any previous connection is abandoned, and its unprocessed input is discarded

@@ -99,8 +99,8 @@ pub struct Hello {
 pub(crate) struct HelloExtras {
     /// The length above which the device downloads a message, if it can.
     pub(crate) download_bytes: Option<u32>,
-    /// Whether the device states that its last connection did not end in a crash.
-    pub(crate) retracts_failure: bool,
+    /// Whether the device states that its last connection did not end in a crash, if it can state that.
+    pub(crate) retracts_failure: Option<bool>,
 }
 
 /// Omits the token.
@@ -159,7 +159,7 @@ impl Hello {
     pub(crate) fn decode_extras(frame: &[u8]) -> HelloExtras {
         HelloExtras {
             download_bytes: body::extra_field(frame, "download_bytes"),
-            retracts_failure: body::extra_field(frame, "retract_failure") == Some(1),
+            retracts_failure: body::extra_field(frame, "retract_failure").map(|value| value == 1),
         }
     }
 

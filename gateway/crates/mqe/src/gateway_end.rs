@@ -210,9 +210,9 @@ impl DeviceConnection {
         self.extras.download_bytes
     }
 
-    /// Returns whether the last HELLO has `retract_failure`.
+    /// Returns `retract_failure` from the last HELLO.
     #[doc(hidden)]
-    pub fn retracts_failure(&self) -> bool {
+    pub fn retracts_failure(&self) -> Option<bool> {
         self.extras.retracts_failure
     }
 

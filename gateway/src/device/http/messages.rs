@@ -13,21 +13,21 @@ use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
-use mq_wire::{QName, Reason};
+use mq_wire::QName;
 use mqe::frame::MessageHead;
 use mqe::{DeviceId, DeviceMessage, Uid};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::Connection;
+use super::failures::{self, Attempt, Extent, Verdict};
 use super::headers::TRACE_CONTEXT;
 use super::problem::Problem;
 use super::proxies::fit_headers;
 use super::range::{BodyRequest, Selection};
 use super::routes::Device;
 use super::session::{Call, Delivery, MessagePoll, REQUESTS_MAX, Reply, too_many_requests, unavailable};
-use crate::core::{Command, DownloadSource, Lane, MemoryPermit, RefusedAction, SessionCommand};
-use crate::device::BLOCKING_DELIVERIES;
+use crate::core::{DownloadSource, MemoryPermit};
 use crate::device::download::{Chunk, Download, DownloadError, Opened};
 use crate::device::metadata::Metadata;
 use crate::device::text::DevicePayload;
@@ -38,7 +38,11 @@ const RESUMABLE_BYTES: usize = 16 << 10;
 
 /// Returns the path of a message's body.
 pub(in crate::device) fn body_path(device: DeviceId, uid: Uid) -> String {
-    format!("/v1/devices/{}/messages/{uid}/body", device.as_str().replace('%', "%25"))
+    format!("{}/{uid}/body", messages_path(device))
+}
+
+pub(super) fn messages_path(device: DeviceId) -> String {
+    format!("/v1/devices/{}/messages", device.as_str().replace('%', "%25"))
 }
 
 #[derive(Deserialize)]
@@ -47,6 +51,8 @@ pub(super) struct NextQuery {
     #[serde(default)]
     wait: u32,
     overtake: Option<String>,
+    /// The message for which nginx has followed the check for a hidden proxy.
+    proxied: Option<String>,
 }
 
 pub(super) async fn next(
@@ -55,12 +61,15 @@ pub(super) async fn next(
     query: Result<Query<NextQuery>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let Query(NextQuery { wait, overtake }) = query?;
+    let Query(NextQuery { wait, overtake, proxied }) = query?;
     let wait_ms = wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
     let overtaken = overtake.as_deref().map(parse_uid).transpose()?;
     let request = BodyRequest::parse(&headers)?;
     check_concurrency(&device)?;
     let name = device.id.name();
+    if let Some(uid) = proxied.as_deref().map(parse_uid).transpose()? {
+        failures::on_hidden_proxy(&device, uid).await?;
+    }
     // Such a request must not start a delivery. After a restart, that would look like one that the client has begun.
     if request.needs_earlier_delivery() {
         let core = device.sessions.server.core.connection();
@@ -72,10 +81,9 @@ pub(super) async fn next(
     // A new request on a connection proves that the client has read the previous response.
     let mut unsettled = connection
         .replace_redelivered(None)
-        .filter(|(device_name, uid)| {
-            *device_name == name && Some(*uid) != overtaken && !request.is_resumption()
-        })
-        .map(|(_, uid)| uid);
+        .filter(|sent| sent.on_read(&device.sessions.server))
+        .filter(|sent| sent.device == name && Some(sent.uid) != overtaken && !sent.is_resumed_by(&request))
+        .map(|sent| sent.uid);
     loop {
         let poll = MessagePoll {
             wait: Duration::from_millis(wait_ms.into()),
@@ -92,15 +100,21 @@ pub(super) async fn next(
         };
         let Delivery { packet, source, whole } = *delivery;
         let head = source.head;
-        let (mut response, has_end) = match whole {
+        let attempt = Attempt::begin(&device, head).await?;
+        let (response, extent, length) = match whole {
             Some((message, permits)) if request.is_plain() => {
                 let payload = device.link.form.payload(&message);
                 device.link.report_unconverted_text(&head, &message, payload.is_text).await;
-                (whole_response(packet, &head, &message, payload, permits), true)
+                let length = payload.data.len() as u32;
+                // An overtaking poll never names a kept body.
+                let is_kept = length > 0 && overtaken.is_none() && attempt.offers_body(&headers);
+                let digest = is_kept.then(|| [("mq-sha256", hex::encode(Sha256::digest(&payload.data)))]);
+                let response = whole_response(packet, &head, &message, payload, permits);
+                ((digest, response).into_response(), Extent::Whole, length)
             }
             whole => {
                 drop(whole);
-                match Streamer::new(&device, &connection, &request).deliver(packet, source).await {
+                match Streamer::new(&device, &connection, &request).deliver(packet, source, &attempt).await {
                     Err(gone @ DownloadError::Gone(_)) if request.needs_message() => return Err(gone.into()),
                     // The message has been withdrawn, so the one after it is next.
                     Err(DownloadError::Gone(_)) => continue,
@@ -109,38 +123,11 @@ pub(super) async fn next(
             }
         };
 
-        let fits = fit_headers(&headers, response.headers_mut());
-        // A proxy that does not show itself refuses long headers too.
-        if (device.is_proxied || !fits) && !request.is_resumption() && head.deliveries >= BLOCKING_DELIVERIES
-        {
-            if device.is_proxied && !fits {
-                drop(response);
-                reject_long_headers(&device, head.uid).await?;
-                continue;
-            }
-            report_blocking(&device, head.uid).await;
+        if let Verdict::Send(response) = attempt.finish(&headers, overtaken, response, extent).await? {
+            connection.replace_redelivered(attempt.sent(&response, extent, length));
+            return Ok(response);
         }
-        // Do not count the first delivery, because that would cost a write for every message.
-        let may_count = head.resent && has_end && device.infers_failures;
-        connection.replace_redelivered(may_count.then_some((name, head.uid)));
-        return Ok(response);
     }
-}
-
-async fn report_blocking(device: &Device, uid: Uid) {
-    let command = Command::Session(SessionCommand::Blocked { device: device.id.name(), uid });
-    // A core that has stopped has no status.
-    _ = device.sessions.server.core.connection().send(Lane::Control, command).await;
-}
-
-/// Makes a message a dead letter whose headers a proxy evidently refuses, so that it blocks no later one.
-async fn reject_long_headers(device: &Device, uid: Uid) -> Result<(), Problem> {
-    let detail = format!(
-        "the headers of message {uid} are too long for a proxy's default buffer, so it is now a dead letter; \
-         upgrade the device's library, or raise proxy_buffer_size in nginx"
-    );
-    device.record_refusal(RefusedAction::Delivery, detail).await;
-    device.reject(uid, Reason::PROPERTIES_TOO_BIG).await
 }
 
 /// Returns the body of a message that the device has been sent, in any protocol.
@@ -226,11 +213,17 @@ impl<'a> Streamer<'a> {
         Self { device, connection, request }
     }
 
-    /// Returns the response for a delivery, and whether it leaves the device with the end of the payload.
-    async fn deliver(&self, packet: u16, source: DownloadSource) -> Result<(Response, bool), DownloadError> {
+    /// Returns the response for a delivery, how much of the payload it has, and the payload's length.
+    async fn deliver(
+        &self,
+        packet: u16,
+        source: DownloadSource,
+        attempt: &Attempt<'_>,
+    ) -> Result<(Response, Extent, u32), DownloadError> {
         let head = source.head;
         let mut opened = self.device.link.clone().open(source, self.device.link.form).await?;
         let download = &mut opened.download;
+        let length = download.length();
         download.announce(!head.resent).await?;
         self.device.link.report_unconverted_text(&head, &opened.message, download.payload().is_text()).await;
         download.charge(opened.envelope.len()).await;
@@ -238,19 +231,28 @@ impl<'a> Streamer<'a> {
         if let Some(offset) = self.request.unconditional_resumption()
             && download.is_beyond_sent(offset).await?
         {
-            return Ok((other_body().into_response(), false));
+            return Ok((other_body().into_response(), Extent::Partial, length));
         }
-        let selection = self.request.select(download.length(), &tag);
+        let has_whole_body = self.request.has_whole_body(length, &tag);
+        // This must precede the range's request, after which the download is under way and no failure counts.
+        if has_whole_body && attempt.on_kept_body().await {
+            return Ok((other_body().into_response(), Extent::Partial, length));
+        }
+        let selection = self.request.select(length, &tag);
         match &selection {
             // A device that has stored a message may still poll for it, but it does not resume it.
             Selection::Part(range) if range.start > 0 => download.request(range.clone()).await?,
             Selection::Part(range) => download.repeat(range.end),
-            Selection::Whole => download.repeat(download.length()),
+            Selection::Whole => download.repeat(length),
             Selection::Unsatisfiable | Selection::SeveralRanges | Selection::OtherBody => {}
         }
-        let has_end = selection == Selection::Unsatisfiable
-            || selection.range(download.length()).is_some_and(|range| range.end == download.length());
-        Ok((self.respond(&head, opened, &tag, selection), has_end))
+        let extent = match selection.range(length) {
+            _ if has_whole_body || selection == Selection::Unsatisfiable => Extent::Repeat,
+            Some(range) if range == (0..length) => Extent::Whole,
+            Some(range) if range.end == length => Extent::Rest,
+            _ => Extent::Partial,
+        };
+        Ok((self.respond(&head, opened, &tag, selection), extent, length))
     }
 
     fn respond(&self, head: &MessageHead, opened: Opened, tag: &str, selection: Selection) -> Response {

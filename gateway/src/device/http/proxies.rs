@@ -21,10 +21,15 @@ pub(super) fn is_proxied(listener: &DeviceListener, version: Version, headers: &
         || PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name))
 }
 
+/// Returns whether a response's headers fit a proxy's default buffer.
+pub(super) fn fits(response: &HeaderMap) -> bool {
+    let line_bytes = response.iter().map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
+    line_bytes.sum::<usize>() <= HEADER_BYTES_MAX
+}
+
 /// Replaces long properties with their length, if the client can fetch them. Returns whether a proxy can pass the headers on.
 pub(super) fn fit_headers(request: &HeaderMap, response: &mut HeaderMap) -> bool {
-    let line_bytes = response.iter().map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
-    if line_bytes.sum::<usize>() <= HEADER_BYTES_MAX {
+    if fits(response) {
         return true;
     }
     if !prefers(request, SEPARATE_PROPERTIES) {

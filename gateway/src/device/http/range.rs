@@ -65,6 +65,19 @@ impl BodyRequest {
         matches!(self.range, Some(ByteRange::From { first: 1.., .. }))
     }
 
+    /// Returns whether the client has the whole of this body, and asks for its last byte only to get the headers.
+    pub(super) fn has_whole_body(&self, length: u32, tag: &str) -> bool {
+        let is_to_end = matches!(self.range, Some(ByteRange::From { last: None, .. }));
+        let last_byte = Selection::Part(length.saturating_sub(1)..length);
+        is_to_end && self.if_range.is_some() && self.select(length, tag) == last_byte
+    }
+
+    /// Returns whether the client has only the start of this body.
+    pub(super) fn lacks_end(&self, length: u32, tag: &str) -> bool {
+        matches!(self.select(length, tag), Selection::Part(range) if range.start > 0)
+            && !self.has_whole_body(length, tag)
+    }
+
     /// Returns whether only a message that the client has been sent can satisfy it.
     pub(super) fn needs_earlier_delivery(&self) -> bool {
         self.unconditional_resumption().is_some() || self.names_body()

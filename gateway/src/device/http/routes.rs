@@ -22,6 +22,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio_util::task::TaskTracker;
 
+use super::failures::{self, Evidence};
 use super::headers::{MediaType, TRACE_CONTEXT, content_encoding, if_match, prefers, trace_context};
 use super::problem::Problem;
 use super::session::{Call, Reply, Sessions, unavailable};
@@ -130,8 +131,7 @@ pub(super) struct Device {
     pub(super) link: DownloadLink,
     put_bytes_max: u32,
     pub(super) is_proxied: bool,
-    /// Whether a response that has been read and is not settled counts as a failed delivery. Otherwise only a report does.
-    pub(super) infers_failures: bool,
+    pub(super) reports_failures: bool,
 }
 
 impl FromRequestParts<Arc<Sessions>> for Device {
@@ -163,8 +163,6 @@ impl FromRequestParts<Arc<Sessions>> for Device {
         };
         connection.logged_in.cancel();
         let is_proxied = proxies::is_proxied(&connection.origin.listener, parts.version, &parts.headers);
-        let infers_failures = !prefers(&parts.headers, REPORTED_FAILURES)
-            && (!is_proxied || sessions.server.counts_proxied_deliveries);
         let sessions = Arc::clone(sessions);
         Ok(Self {
             sessions,
@@ -175,7 +173,7 @@ impl FromRequestParts<Arc<Sessions>> for Device {
             link: *link,
             put_bytes_max,
             is_proxied,
-            infers_failures,
+            reports_failures: prefers(&parts.headers, REPORTED_FAILURES),
         })
     }
 }
@@ -191,12 +189,17 @@ impl Device {
         let refusal =
             Refusal::new(ErrorCode::LATER, 1_000, "the dead-letter queue has not taken the message yet");
         tokio::time::timeout(REJECT_TIME_MAX, rejected).await.map_err(|_| refusal)??;
+        self.sessions.server.traffic.redeliveries.end(&self.id.name(), uid);
         Ok(())
     }
 
     /// Records a refusal for `devices show`.
     pub(super) async fn record_refusal(&self, action: RefusedAction, detail: String) {
-        let command = SessionCommand::Refused { device: self.id.name(), action, detail };
+        self.notify(SessionCommand::Refused { device: self.id.name(), action, detail }).await;
+    }
+
+    /// Records a fact that the response does not depend on.
+    pub(super) async fn notify(&self, command: SessionCommand) {
         // Ignore the error: if the core has stopped, there is nothing to record it in.
         let _ = self.sessions.server.core.connection().send(Lane::Control, Command::Session(command)).await;
     }
@@ -206,7 +209,7 @@ impl Device {
     }
 
     /// Responds once a command is durable.
-    async fn store_report(&self, command: SessionCommand) -> Result<StatusCode, Problem> {
+    pub(super) async fn store_report(&self, command: SessionCommand) -> Result<StatusCode, Problem> {
         let core = self.sessions.server.core.connection();
         core.send(Lane::Control, Command::Session(command)).await.map_err(|_| unavailable())?;
         let ask = |responder| Command::Session(SessionCommand::Position { responder });
@@ -222,6 +225,7 @@ impl Device {
     ) -> Result<StatusCode, Problem> {
         let uid = messages::parse_uid(&self.uid_or_queue)?;
         self.call(Call::Settle { uid, packet, refusal }).await?;
+        self.sessions.server.traffic.redeliveries.end(&self.id.name(), uid);
         Ok(StatusCode::NO_CONTENT)
     }
 }
@@ -248,7 +252,7 @@ async fn reject(
 /// Counts a failed delivery, unless the device's connection gives its own evidence of one.
 async fn count_failure(device: Device) -> Result<StatusCode, Problem> {
     let uid = messages::parse_uid(&device.uid_or_queue)?;
-    if device.infers_failures {
+    if failures::evidence(&device, uid) == Evidence::Connection {
         return Ok(StatusCode::NO_CONTENT);
     }
     device.store_report(SessionCommand::FailedDelivery { device: device.id.name(), uid }).await

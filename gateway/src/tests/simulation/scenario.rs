@@ -269,11 +269,15 @@ impl Scenario {
         self.has(Downloads) && device != MEMBERS
     }
 
-    /// Returns whether a device's messages pass a proxy. Over HTTP and the native protocol, it tells the gateway of its
-    /// crashes as the libraries do.
+    /// Returns whether a device's messages pass a proxy. Over HTTP and the native protocol, it acts as the libraries do.
     pub(super) fn is_behind_proxy(&self, device: usize) -> bool {
         let acknowledges = self.devices[device].mqtt().is_none_or(|client| client.qos > 0);
         self.has(Proxy) && acknowledges && !self.devices[device].has_two_receivers()
+    }
+
+    /// Returns whether such a device acts as the libraries of version 0.1.14, which make no statement about a crash.
+    pub(super) fn has_released_library(&self, device: usize) -> bool {
+        self.is_behind_proxy(device) && (device + self.messages.len()).is_multiple_of(2)
     }
 
     pub(super) fn is_download(&self, message: usize) -> bool {
@@ -400,9 +404,10 @@ impl Scenario {
             String::new()
         };
         format!(
-            "[devices]\nonboarding = 'listed'\nheartbeat_seconds = 5\nqos_min = 0\ndeliver = [{deliver}]\n\
+            "[devices]\nbehind_proxy = {}\nonboarding = 'listed'\nheartbeat_seconds = 5\nqos_min = 0\ndeliver = [{deliver}]\n\
              releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n\
              total_messages_max = {}\ntotal_bytes_max = {}\n{devices}{last_resort}{firmware}{notices}",
+            self.has(Proxy),
             total_messages_max.unwrap_or(0),
             total_bytes_max.unwrap_or(0),
         )

@@ -1,12 +1,18 @@
 //! Tests of the HTTP listener behind a proxy, and of the stop report. `interop/tills` runs real proxies.
 
+use std::net::SocketAddr;
+
 use integration_tests::ha::{Node, Nodes, Role};
 use integration_tests::peers::{Peers, move_device};
 use integration_tests::postgres::Cluster;
+use integration_tests::process::Process;
+use integration_tests::service::free_address;
 
 use super::*;
 use crate::GATEWAY;
 use crate::groups::succeeds;
+use crate::mqtt::proxies::read_through;
+use crate::nginx;
 
 const VIA: &str = "Via: 1.1 proxy";
 const REPORTS: &str = "Prefer: mq-separate-properties, mq-reported-failures";
@@ -53,6 +59,129 @@ fn only_a_reported_failure_counts_behind_a_proxy() {
         }
         assert_eq!(call(&service, "GET messages/next?wait=30", headers, "").body, "after");
         assert_eq!(dead_letters(&service, 1)[0].0, Reason::BACKOUT_THRESHOLD_REACHED);
+    }
+}
+
+/// The length and digest of a body that a device has on its disk.
+type KeptBody = Option<(usize, String)>;
+
+/// Polls through a proxy as the libraries of version 0.1.14 do, which keep a body that has a digest until they have handled it.
+fn poll_with(service: &Service, kept: &KeptBody) -> Response {
+    let mut headers = vec![VIA.to_owned(), "Accept-Encoding: identity".to_owned()];
+    if let Some((length, digest)) = kept {
+        headers.push(format!("Range: bytes={}-", length - 1));
+        headers.push(format!("If-Range: \"{digest}\""));
+    }
+    call(service, "GET messages/next?wait=30", &Vec::from_iter(headers.iter().map(String::as_str)), "")
+}
+
+fn kept_from(response: &Response) -> KeptBody {
+    let has_digest = response.status == 200 && response.head.contains("mq-sha256");
+    has_digest.then(|| (response.body.len(), response.header("mq-sha256").to_owned()))
+}
+
+fn poll_until_kept(service: &Service) -> KeptBody {
+    Some((0..3).find_map(|_| kept_from(&poll_with(service, &None))).unwrap())
+}
+
+#[test]
+fn failure_of_a_released_library_counts_behind_a_proxy() {
+    for poison in ["poison", "p"] {
+        let service = start("[devices]\ndeliveries_max = 3\n");
+        send(&service, "DEV_1", &[poison, "after"]);
+        let mut kept = None;
+        let mut handled = Vec::new();
+        for _ in 0..9 {
+            let response = poll_with(&service, &kept);
+            kept = kept_from(&response);
+            handled.extend((response.status == 200).then_some(response.body));
+        }
+        assert_eq!(handled, [poison, poison, poison, poison, poison, "after"]);
+        assert_eq!(dead_letters(&service, 1)[0].0, Reason::BACKOUT_THRESHOLD_REACHED);
+    }
+}
+
+#[test]
+fn broken_link_of_a_released_library_does_not_count() {
+    let service = start("[devices]\ndeliveries_max = 2\n");
+    send(&service, "DEV_1", &["order"]);
+    let kept = poll_until_kept(&service);
+    let all_but_one_byte = kept.clone().map(|(length, digest)| (length - 1, digest));
+    for _ in 0..8 {
+        assert_eq!(poll_with(&service, &all_but_one_byte).body, "er");
+    }
+    // The handler fails once, and every later response is lost.
+    for _ in 0..8 {
+        assert_eq!(poll_with(&service, &kept).status, 412);
+    }
+
+    // A device without space for the body gets every other delivery as before.
+    let offers = (0..8).filter(|_| kept_from(&poll_with(&service, &None)).is_some());
+    assert_eq!(offers.count(), 4);
+    wait_for_device_details(&service, "DEV-1", "and has had 1");
+}
+
+#[test]
+fn poll_for_the_last_byte_on_the_same_connection_counts_without_a_proxy() {
+    let service = start("[devices]\ndeliveries_max = 2\n");
+    send(&service, "DEV_1", &["poison", "after"]);
+    let digest = call(&service, "GET messages/next", &["Range: bytes=0-"], "").header("mq-sha256").to_owned();
+    let mut stream = TcpStream::connect(service.http()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let mut ends_with = |offset: usize, end: &str| {
+        let range = format!("Range: bytes={offset}-\r\nIf-Range: \"{digest}\"");
+        write!(
+            stream,
+            "GET /v1/devices/DEV-1/messages/next?wait=30 HTTP/1.1\r\nHost: gateway\r\n{range}\r\n\r\n"
+        )
+        .unwrap();
+        read_through(&mut stream, b"\r\n\r\n");
+        let mut body = vec![0; end.len()];
+        stream.read_exact(&mut body).unwrap();
+        assert_eq!(body, end.as_bytes());
+    };
+    for _ in 0..8 {
+        ends_with(2, "ison");
+    }
+    for end in ["n", "n", "after"] {
+        ends_with(5, end);
+    }
+}
+
+/// Starts nginx as a bare `proxy_pass` behaves from version 1.29.7 on, or with HTTP/1.1 and a new connection for each request.
+fn start_hidden_proxy(service: &Service, connection: &str) -> (Process, SocketAddr) {
+    let address = free_address();
+    let http = format!(
+        "upstream gateway {{ server {}; keepalive 8; }}
+        proxy_http_version 1.1;
+        proxy_set_header Connection '{connection}';
+        server {{ listen {address}; location / {{ proxy_pass http://gateway; }} }}",
+        service.http()
+    );
+    (nginx::start(service, "", &http, &[address]), address)
+}
+
+fn poll_at(proxy: SocketAddr, headers: &str) -> Response {
+    let mut stream = TcpStream::connect(proxy).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    write!(stream, "GET /v1/devices/DEV-1/messages/next?wait=30 HTTP/1.0\r\n{headers}\r\n").unwrap();
+    read_response(stream)
+}
+
+#[suite::tools]
+#[test]
+fn nginx_that_does_not_show_itself_makes_no_dead_letter() {
+    for (limit, connection) in [(10, ""), (10, "close"), (1, ""), (2, "close")] {
+        let mut service = start(&format!("[devices]\ndeliveries_max = {limit}\n"));
+        let (_nginx, proxy) = start_hidden_proxy(&service, connection);
+        send(&service, "DEV_1", &["order"]);
+        for _ in 0..2 {
+            for _ in 0..16 {
+                assert_eq!(poll_at(proxy, "").body, "order", "{limit} {connection}");
+            }
+            service.wait_until_problem("again and again to 1 device (DEV-1)");
+            kill_and_restart(&mut service);
+        }
     }
 }
 
@@ -117,14 +246,27 @@ fn long_properties_are_separate_only_on_request() {
     }
 }
 
+#[suite::tools]
 #[test]
-fn headers_that_a_proxy_refuses_block_no_later_message() {
+fn headers_that_nginx_refuses_block_no_later_message() {
+    let stale_range = "Range: bytes=4-\r\nIf-Range: \"other\"\r\n";
+    for headers in ["", "Via: 1.1 proxy\r\n", stale_range] {
+        let service = start("");
+        let (_nginx, proxy) = start_hidden_proxy(&service, "");
+        send_with_long_property(&service);
+        assert!((0..9).any(|_| poll_at(proxy, headers).body == "after"), "{headers}");
+        assert_eq!(dead_letters(&service, 1)[0].0, Reason::PROPERTIES_TOO_BIG);
+        wait_for_device_details(&service, "DEV-1", "proxy_buffer_size");
+    }
+}
+
+#[test]
+fn long_headers_that_are_read_make_no_dead_letter() {
     let service = start("");
-    send_with_long_property(&service);
-    let is_later = |_: &u32| call(&service, "GET messages/next?wait=30", &[VIA], "").body == "after";
-    assert_eq!((1..10).find(is_later), Some(7));
-    assert_eq!(dead_letters(&service, 1)[0].0, Reason::PROPERTIES_TOO_BIG);
-    wait_for_device_details(&service, "DEV-1", "proxy_buffer_size");
+    let property = send_with_long_property(&service);
+    for _ in 0..16 {
+        assert_eq!(call(&service, "GET messages/next", &[VIA], "").header("mq-properties"), property);
+    }
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn handshake(service: &Service, path: &str, headers: &[&str]) -> (Vec<String>, B
     (stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect(), stream)
 }
 
-fn frame(first: u8, data: &[u8]) -> Vec<u8> {
+pub(crate) fn frame(first: u8, data: &[u8]) -> Vec<u8> {
     [&[first, 0x80 | data.len() as u8, 0, 0, 0, 0], data].concat()
 }
 

@@ -13,7 +13,7 @@ use integration_tests::tools::PYTHON;
 use super::{TIMEOUT, send, start};
 
 /// Starts a process from the space-separated arguments in `line`, followed by `extra_args`.
-pub(super) fn spawn(service: &Service, line: &str, extra_args: &[&str]) -> Process {
+pub(crate) fn spawn(service: &Service, line: &str, extra_args: &[&str]) -> Process {
     let mut args = line.split_whitespace();
     let program = args.next().unwrap();
     let mut command = Command::new(program);

@@ -283,13 +283,12 @@ fn unacknowledged_message_is_isolated() {
     assert_eq!(dead_letters(&service, 1), [(POISON, "ignored".into())]);
 }
 
-#[test]
-fn message_that_crashes_native_device_is_isolated() {
-    let service = start("");
-    send(&service, "DEV1", &["poison", "innocent"]);
+/// Reads a window and closes the socket, up to 20 times. Returns how often the first message was "poison".
+fn count_native_deliveries(service: &Service) -> usize {
+    send(service, "DEV1", &["poison", "innocent"]);
     let mut hello = mqe::frame::Hello::new("DEV1".parse().unwrap());
     let mut first_message = || {
-        wait_until_offline(&service);
+        wait_until_offline(service);
         let mut native = FrameClient::resume(service.devices(), hello.clone(), Vec::new());
         hello = native.hello("DEV1");
         native.send(&Frame::Get { messages: 10, bytes: u32::MAX, wait_ms: 0 });
@@ -297,9 +296,24 @@ fn message_that_crashes_native_device_is_isolated() {
         while !matches!(native.receive(), Frame::End { .. }) {}
         payload
     };
-    // The poison message is delivered three times together with the next message, and then ten times alone.
-    assert_eq!((0..20).take_while(|_| first_message() == "poison").count(), 13);
-    assert_eq!(dead_letters(&service, 1), [(POISON, "poison".into())]);
+    (0..20).take_while(|_| first_message() == "poison").count()
+}
+
+#[test]
+fn message_that_crashes_native_device_is_isolated() {
+    for settings in ["", "[devices]\nbehind_proxy = true\ncount_proxied_deliveries = true\n"] {
+        let service = start(settings);
+        // The poison message is delivered three times together with the next message, and then ten times alone.
+        assert_eq!(count_native_deliveries(&service), 13);
+        assert_eq!(dead_letters(&service, 1), [(POISON, "poison".into())]);
+    }
+}
+
+#[test]
+fn close_of_a_proxy_does_not_count_for_a_native_device_that_cannot_retract_it() {
+    let service = start("[devices]\nbehind_proxy = true\n");
+    assert_eq!(count_native_deliveries(&service), 20);
+    service.wait_until_problem("again and again to 1 device (DEV1)");
 }
 
 #[test]

@@ -12,6 +12,8 @@ use mq_wire::Reason;
 
 use super::clients::spawn;
 use super::{TIMEOUT, dead_letters, send, start};
+use crate::http::websocket::frame;
+use crate::nginx;
 use crate::run_tool;
 
 const LIMIT: &str = "[devices]\ndeliveries_max = 2\n";
@@ -33,41 +35,29 @@ struct Nginx {
 
 impl Nginx {
     fn start(service: &Service) -> Self {
-        tools::require_programs(&["nginx"]);
         let tcp = free_address();
         let tcp_with_header = free_address();
         let mqtt = service.mqtt();
         let websocket = free_address();
-        let config = format!(
-            "load_module /usr/lib/nginx/modules/ngx_stream_module.so;
-            daemon off; master_process off; pid nginx.pid; events {{}}
-            stream {{
-                server {{ listen {tcp}; proxy_pass {mqtt}; }}
-                server {{ listen {tcp_with_header}; proxy_pass {mqtt}; proxy_bind 127.0.0.9; proxy_protocol on; }}
-            }}
-            http {{
-                access_log off; client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp;
-                scgi_temp_path tmp; uwsgi_temp_path tmp;
-                proxy_http_version 1.1;
-                proxy_set_header Upgrade $http_upgrade;
-                proxy_set_header Connection upgrade;
-                proxy_set_header Host $http_host;
-                proxy_set_header X-Forwarded-For $remote_addr;
-                server {{ listen {websocket}; location / {{ proxy_pass http://{}; }} }}
-            }}",
+        let stream = format!(
+            "server {{ listen {tcp}; proxy_pass {mqtt}; }}
+            server {{ listen {tcp_with_header}; proxy_pass {mqtt}; proxy_bind 127.0.0.9; proxy_protocol on; }}"
+        );
+        let http = format!(
+            "proxy_http_version 1.1;
+            proxy_set_header Upgrade $http_upgrade;
+            proxy_set_header Connection upgrade;
+            proxy_set_header Host $http_host;
+            proxy_set_header X-Forwarded-For $remote_addr;
+            server {{ listen {websocket}; location / {{ proxy_pass http://{}; }} }}",
             service.http()
         );
-        std::fs::write(service.folder().join("nginx.conf"), config).unwrap();
-        let process =
-            spawn(service, "nginx -e stderr -c nginx.conf -p", &[service.folder().to_str().unwrap()]);
-        for address in [tcp, tcp_with_header, websocket] {
-            wait::until("nginx", TIMEOUT, || TcpStream::connect(address).ok());
-        }
+        let process = nginx::start(service, &stream, &http, &[tcp, tcp_with_header, websocket]);
         Self { tcp, tcp_with_header, websocket, _process: process }
     }
 }
 
-fn read_through(stream: &mut TcpStream, end: &[u8]) -> Vec<u8> {
+pub(crate) fn read_through(stream: &mut TcpStream, end: &[u8]) -> Vec<u8> {
     let mut input = Vec::new();
     while !input.ends_with(end) {
         let mut byte = [0];
@@ -75,10 +65,6 @@ fn read_through(stream: &mut TcpStream, end: &[u8]) -> Vec<u8> {
         input.extend(byte);
     }
     input
-}
-
-fn frame(first: u8, data: &[u8]) -> Vec<u8> {
-    [&[first, 0x80 | data.len() as u8, 0, 0, 0, 0], data].concat()
 }
 
 /// Resumes the session of DEV1.
@@ -130,7 +116,7 @@ fn broken_link_is_no_failed_delivery_but_is_named_while_it_blocks() {
     type Address = fn(&Nginx) -> SocketAddr;
     let cases: [(&str, Address); 3] = [
         ("[mqtt]\nbehind_proxy = true\n", |nginx| nginx.tcp),
-        ("[mqtt]\nproxies = ['127.0.0.9']\n", |nginx| nginx.tcp_with_header),
+        ("[mqtt]\nbehind_proxy = true\nproxies = ['127.0.0.9']\n", |nginx| nginx.tcp_with_header),
         ("", |nginx| nginx.websocket),
     ];
     for (settings, address) in cases {
@@ -161,6 +147,21 @@ fn message_that_crashes_a_websocket_client_becomes_a_dead_letter() {
         send(&service, "DEV1", &["poison", "after"]);
         assert!((0..CRASHES_MAX).any(|_| receive_with_paho(&service, &nginx) == "after"));
         assert_eq!(dead_letters(&service, 1)[0].0, Reason::BACKOUT_THRESHOLD_REACHED);
+    }
+}
+
+#[suite::tools]
+#[test]
+fn proxy_header_alone_leaves_the_counting_as_it_is() {
+    let service = start(&format!("{LIMIT}[mqtt]\nproxies = ['127.0.0.9']\n"));
+    let nginx = Nginx::start(&service);
+    drop(Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce));
+    send(&service, "DEV1", &["poison"]);
+    for failures in ["and has had 1", "when the device next asks"] {
+        read_through(&mut resume(nginx.tcp_with_header, false), b"poison");
+        wait::until("the close", TIMEOUT, || {
+            run_tool(&service, &["devices", "show", "DEV1"]).contains(failures).then_some(())
+        });
     }
 }
 

@@ -246,8 +246,8 @@ pub(super) fn encode_hello(hello: &Hello, id: DeviceId, extras: HelloExtras, out
     if let Some(bytes) = extras.download_bytes {
         fields.put("download_bytes", Value::Long(bytes.into()));
     }
-    if extras.retracts_failure {
-        fields.put("retract_failure", Value::Int(1));
+    if let Some(retracts_failure) = extras.retracts_failure {
+        fields.put("retract_failure", Value::Int(retracts_failure.into()));
     }
     fields.put("version", Value::Int(i32::from(hello.version)));
     fields.put("device", Value::Ascii(id.to_string()));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqe::frame::download::PayloadSummary;
+use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
 use super::{Device, IncomingMessage, Link, REJECTED, destination_queue};
@@ -29,6 +30,7 @@ pub(super) struct State {
     incarnation: Option<String>,
     /// The uid of the last message that was passed to the firmware.
     attempted_uid: String,
+    attempted_body: Bytes,
 }
 
 impl State {
@@ -73,14 +75,16 @@ fn summary(length: u32, sha256: &str) -> PayloadSummary {
 pub(super) async fn receive(device: &Device) -> io::Result<()> {
     let link = &mut Link::connect(device, HTTP_PORT).await?;
     if device.has_crashed.take() && device.is_behind_proxy() {
-        let path = format!("messages/{}/failed", device.http.borrow().attempted_uid);
-        request(device, link, "POST", &path, "", b"").await?.expect(&[204])?;
+        show_crash(device, link).await?;
     }
     let uses_ranges = device.run.scenario.downloads(device.index);
-    let range =
+    let mut headers =
         if uses_ranges { format!("Range: bytes=0-{}\r\n", DOWNLOAD_BYTES - 1) } else { String::new() };
+    if device.run.scenario.has_released_library(device.index) {
+        headers.push_str("Accept-Encoding: identity\r\n");
+    }
     loop {
-        let response = request(device, link, "GET", "messages/next?wait=5", &range, b"").await?;
+        let response = request(device, link, "GET", "messages/next?wait=5", &headers, b"").await?;
         let response = response.expect(&[200, 204, 206])?;
         let Some(uid) = response.headers.get("mq-uid").cloned() else { continue };
         let length = response.headers.get("content-range").map(|range| range.split_once('/').unwrap().1);
@@ -91,6 +95,22 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
             None => settle(device, link, &uid, Some(response)).await?,
         }
     }
+}
+
+/// Gives the gateway the evidence of a crash that a proxy hides.
+async fn show_crash(device: &Device, link: &mut Link) -> io::Result<()> {
+    if device.run.scenario.has_released_library(device.index) {
+        let body = device.http.borrow().attempted_body.clone();
+        let digest = hex::encode(Sha256::digest(&body));
+        let last_byte = format!("Range: bytes={}-\r\nIf-Range: \"{digest}\"\r\n", body.len() - 1);
+        request(device, link, "GET", "messages/next", &last_byte, b"")
+            .await?
+            .expect(&[200, 204, 206, 412])?;
+    } else {
+        let path = format!("messages/{}/failed", device.http.borrow().attempted_uid);
+        request(device, link, "POST", &path, "", b"").await?.expect(&[204])?;
+    }
+    Ok(())
 }
 
 pub(super) async fn follow_notices(device: &Device, notices: &Notices) -> io::Result<()> {
@@ -142,6 +162,7 @@ async fn settle(device: &Device, link: &mut Link, uid: &str, message: Option<Res
             .get("mq-properties")
             .and_then(|all| all.split('&').find_map(|pair| pair.strip_prefix(PROPERTY)));
         uid.clone_into(&mut device.http.borrow_mut().attempted_uid);
+        device.http.borrow_mut().attempted_body = response.body.clone();
         let (number, reaction) = device.handle_arrival(&IncomingMessage {
             data: &response.body,
             property: Some(property.map(|value| value.trim_start_matches('=').to_owned())),

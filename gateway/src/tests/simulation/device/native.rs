@@ -64,7 +64,9 @@ fn start(device: &Device) -> Machine {
 async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut bool) -> io::Result<()> {
     let mut link = Link::connect(device, NATIVE_PORT).await?;
     let mut offers = BTreeMap::new();
-    machine.set_retracts_failure(device.is_behind_proxy() && !device.has_crashed.take());
+    if !device.run.scenario.has_released_library(device.index) {
+        machine.set_retracts_failure(device.is_behind_proxy() && !device.has_crashed.take());
+    }
     machine.connected(now());
     loop {
         *is_consistent = false;

@@ -204,7 +204,11 @@ async fn only_a_device_that_cannot_have_crashed_on_a_message_retracts_a_failure(
             connection.end(get, 0).await;
             // A second request shows that the session has begun.
             connection.expect_get().await;
-            assert_eq!(connection.hello.get("retract_failure").is_some(), is_cleared, "{intake:?}");
+            assert_eq!(
+                connection.hello.get("retract_failure"),
+                Some(&Value::Int(is_cleared.into())),
+                "{intake:?}"
+            );
         }
     }
 }
@@ -226,7 +230,11 @@ async fn next_run_knows_whether_a_message_can_have_ended_the_last() {
         for is_known in [intake == ReceiveMode::Ask, true] {
             device = open(&options, AS_FILES).await;
             connection = gateway.accept().await;
-            assert_eq!(connection.hello.get("retract_failure").is_some(), is_known, "{intake:?}");
+            assert_eq!(
+                connection.hello.get("retract_failure"),
+                Some(&Value::Int(is_known.into())),
+                "{intake:?}"
+            );
             connection.expect_get().await;
             assert!(device.until(DEADLINE, |status| status.ready).await.unwrap());
             stop(device).await;
@@ -262,7 +270,7 @@ async fn orderly_close_is_safe_once_every_message_is_decided() {
         stop(device).await;
 
         let _device = Device::open(options).await.unwrap();
-        assert_eq!(gateway.accept().await.hello.get("retract_failure").is_some(), is_decided);
+        assert_eq!(gateway.accept().await.hello.get("retract_failure"), Some(&Value::Int(is_decided.into())));
     }
 }
 

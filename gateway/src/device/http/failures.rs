@@ -1,0 +1,232 @@
+//! Decides what shows that an HTTP device has failed on a message (http.md#failed-deliveries).
+
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use mq_wire::Reason;
+use mqe::frame::{ErrorCode, MessageHead};
+use mqe::{DeviceName, Uid};
+
+use super::messages::messages_path;
+use super::problem::Problem;
+use super::proxies::{self, fit_headers};
+use super::range::BodyRequest;
+use super::redeliveries::{History, KeptBody};
+use super::routes::Device;
+use super::session::unavailable;
+use crate::core::{RefusedAction, SessionCommand};
+use crate::device::core_connection::Refusal;
+use crate::device::{BLOCKING_DELIVERIES, DeviceServer};
+
+/// What counts as a failed delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// The device's report.
+    Report,
+    /// A response that was read to its end and is not settled.
+    Connection,
+    /// A report, or a poll which shows that the device has kept the body.
+    KeptBody,
+}
+
+/// How much of a message a response has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    Whole,
+    /// What the device lacks of a download.
+    Rest,
+    /// The end of a body that the device already has.
+    Repeat,
+    /// A range that leaves the device without the end, or a refusal.
+    Partial,
+}
+
+/// A redelivery whose response has the end of the message.
+#[derive(Debug, Clone)]
+pub(super) struct SentRedelivery {
+    pub(super) device: DeviceName,
+    pub(super) uid: Uid,
+    length: u32,
+    tag: String,
+    evidence: Evidence,
+}
+
+impl SentRedelivery {
+    /// Records that the peer has read the response, and returns whether that counts unless the message is settled.
+    pub(super) fn on_read(&self, server: &DeviceServer) -> bool {
+        let has_hidden_proxy = server.traffic.redeliveries.update(&self.device, self.uid, |history| {
+            history.was_read = true;
+            history.has_hidden_proxy()
+        });
+        self.evidence == Evidence::Connection && !server.distrusts_connection(has_hidden_proxy == Some(true))
+    }
+
+    /// Returns whether the next poll shows that the device lacks a part after all.
+    pub(super) fn is_resumed_by(&self, request: &BodyRequest) -> bool {
+        request.lacks_end(self.length, &self.tag)
+    }
+}
+
+/// The outcome of [`Attempt::finish`].
+pub(super) enum Verdict {
+    Send(Response),
+    /// The message has become a dead letter, so the one after it is next.
+    Rejected,
+}
+
+/// One delivery to a device.
+pub(super) struct Attempt<'a> {
+    device: &'a Device,
+    head: MessageHead,
+    is_proxied: bool,
+    evidence: Evidence,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) async fn begin(device: &'a Device, head: MessageHead) -> Result<Self, Problem> {
+        let server = &device.sessions.server;
+        let name = device.id.name();
+        let redeliveries = &server.traffic.redeliveries;
+        if head.resent && redeliveries.update(&name, head.uid, History::add_redelivery).is_none() {
+            let core = server.core.connection();
+            let failures_left =
+                core.query(move |core| core.failures_left(&name)).await.map_err(|_| unavailable())?;
+            redeliveries.begin(name, head.uid, failures_left);
+        }
+        Ok(Self {
+            device,
+            head,
+            is_proxied: is_proxied(device, head.uid),
+            evidence: evidence(device, head.uid),
+        })
+    }
+
+    /// Returns whether a short message should look like a download. The libraries of version 0.1.14 make no reports, but they
+    /// keep such a body until they have handled it. Both refuse content codings, which spares most other clients the header.
+    pub(super) fn offers_body(&self, request: &HeaderMap) -> bool {
+        let may_be_library =
+            request.get(header::ACCEPT_ENCODING).is_some_and(|codings| codings == "identity");
+        self.evidence == Evidence::KeptBody
+            && may_be_library
+            && self.history(History::offer_body) == Some(true)
+    }
+
+    /// Handles a poll for the last byte of a body, and returns whether the device must discard that body. Only a device that
+    /// has it again has failed again.
+    pub(super) async fn on_kept_body(&self) -> bool {
+        let kept = self.history(History::on_kept_body).unwrap_or(KeptBody::NotOffered);
+        if kept == KeptBody::New {
+            let failed = SessionCommand::FailedDelivery { device: self.device.id.name(), uid: self.head.uid };
+            // A core that has stopped counts nothing. The wait keeps the count ahead of the next poll.
+            let _ = self.device.store_report(failed).await;
+        }
+        kept != KeptBody::NotOffered
+    }
+
+    /// Fits a response to a proxy, and deals with a message that keeps coming back.
+    pub(super) async fn finish(
+        &self,
+        request: &HeaderMap,
+        overtaken: Option<Uid>,
+        mut response: Response,
+        extent: Extent,
+    ) -> Result<Verdict, Problem> {
+        let fits = fit_headers(request, response.headers_mut());
+        let may_hide_proxy =
+            !self.is_proxied && self.evidence == Evidence::Connection && extent != Extent::Partial;
+        if may_hide_proxy && self.history(History::take_proxy_check) == Some(true) {
+            response = (self.proxy_check(overtaken), response).into_response();
+            if !proxies::fits(response.headers()) {
+                // nginx refuses long headers before it sees the check, so that needs a response of its own.
+                let text =
+                    "the gateway is checking whether a proxy refuses the message's long headers; poll again";
+                let refusal = Problem::from(Refusal::new(ErrorCode::LATER, 1_000, text));
+                return Ok(Verdict::Send((self.proxy_check(overtaken), refusal).into_response()));
+            }
+        }
+
+        let is_repeated =
+            matches!(extent, Extent::Whole | Extent::Repeat) && self.head.deliveries >= BLOCKING_DELIVERIES;
+        let is_refused =
+            !fits && extent == Extent::Whole && self.history(|history| history.was_read) != Some(true);
+        if is_repeated && self.is_proxied && is_refused {
+            drop(response);
+            self.reject_long_headers().await?;
+            return Ok(Verdict::Rejected);
+        }
+        // A proxy that does not show itself refuses long headers too.
+        if is_repeated && (self.is_proxied || is_refused) {
+            self.device
+                .notify(SessionCommand::Blocked { device: self.device.id.name(), uid: self.head.uid })
+                .await;
+        }
+        Ok(Verdict::Send(response))
+    }
+
+    /// Returns what the connection must remember of a response with a message of this length.
+    pub(super) fn sent(&self, response: &Response, extent: Extent, length: u32) -> Option<SentRedelivery> {
+        // Do not count the first delivery, because that would cost a write for every message.
+        if !self.head.resent || extent == Extent::Partial {
+            return None;
+        }
+        let tag = response.headers().get(header::ETAG)?.to_str().ok()?.trim_matches('"').to_owned();
+        Some(SentRedelivery {
+            device: self.device.id.name(),
+            uid: self.head.uid,
+            length,
+            tag,
+            evidence: self.evidence,
+        })
+    }
+
+    fn history<T>(&self, change: impl FnOnce(&mut History) -> T) -> Option<T> {
+        self.device.sessions.server.traffic.redeliveries.update(&self.device.id.name(), self.head.uid, change)
+    }
+
+    /// Returns a header that clients ignore, and that makes nginx repeat the poll with a mark. From version 1.29.7 on, nothing
+    /// else shows a bare `proxy_pass`. It is sent once, because it costs the delivery if nginx maps a prefix to the listener.
+    fn proxy_check(&self, overtaken: Option<Uid>) -> [(&'static str, String); 1] {
+        let overtake = overtaken.map(|uid| format!("&overtake={uid}")).unwrap_or_default();
+        [(
+            "x-accel-redirect",
+            format!("{}/next?proxied={}{overtake}", messages_path(self.device.id), self.head.uid),
+        )]
+    }
+
+    /// Makes a message a dead letter whose headers a proxy evidently refuses, so that it blocks no later one.
+    async fn reject_long_headers(&self) -> Result<(), Problem> {
+        let uid = self.head.uid;
+        let detail = format!(
+            "the headers of message {uid} are too long for a proxy's default buffer, so it is now a dead letter; \
+             upgrade the device's library, or raise proxy_buffer_size in nginx"
+        );
+        self.device.record_refusal(RefusedAction::Delivery, detail).await;
+        self.device.reject(uid, Reason::PROPERTIES_TOO_BIG).await
+    }
+}
+
+pub(super) fn evidence(device: &Device, uid: Uid) -> Evidence {
+    if device.reports_failures {
+        Evidence::Report
+    } else if device.sessions.server.distrusts_connection(is_proxied(device, uid)) {
+        Evidence::KeptBody
+    } else {
+        Evidence::Connection
+    }
+}
+
+/// Takes back the failures that were inferred for a message, because nginx has followed its check.
+pub(super) async fn on_hidden_proxy(device: &Device, uid: Uid) -> Result<(), Problem> {
+    let server = &device.sessions.server;
+    let name = device.id.name();
+    let is_news = server.traffic.redeliveries.update(&name, uid, History::set_hidden_proxy) == Some(true);
+    if server.distrusts_connection(is_news) {
+        device.store_report(SessionCommand::ClearFailures { device: name }).await?;
+    }
+    Ok(())
+}
+
+fn is_proxied(device: &Device, uid: Uid) -> bool {
+    let redeliveries = &device.sessions.server.traffic.redeliveries;
+    device.is_proxied
+        || redeliveries.update(&device.id.name(), uid, |history| history.has_hidden_proxy()) == Some(true)
+}
