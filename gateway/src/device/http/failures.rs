@@ -10,7 +10,7 @@ use super::messages::messages_path;
 use super::problem::Problem;
 use super::proxies::{self, fit_headers};
 use super::range::BodyRequest;
-use super::redeliveries::{History, KeptBody};
+use super::redeliveries::History;
 use super::routes::Device;
 use super::session::unavailable;
 use crate::core::{RefusedAction, SessionCommand};
@@ -100,26 +100,38 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    /// Returns whether a short message should look like a download. The libraries of version 0.1.14 make no reports, but they
-    /// keep such a body until they have handled it. Both refuse content codings, which spares most other clients the header.
-    pub(super) fn offers_body(&self, request: &HeaderMap) -> bool {
+    /// Returns whether the bodies that the device keeps must show its failures. The libraries of version 0.1.14 make no reports,
+    /// but keep a download until they have handled it. Both refuse content codings, which exempts most other clients.
+    pub(super) fn tracks_body(&self, request: &HeaderMap) -> bool {
         let may_be_library =
             request.get(header::ACCEPT_ENCODING).is_some_and(|codings| codings == "identity");
         self.evidence == Evidence::KeptBody
             && may_be_library
-            && self.history(History::offer_body) == Some(true)
+            && self.history(|history| history.is_suspect()) == Some(true)
     }
 
-    /// Handles a poll for the last byte of a body, and returns whether the device must discard that body. Only a device that
-    /// has it again has failed again.
-    pub(super) async fn on_kept_body(&self) -> bool {
-        let kept = self.history(History::on_kept_body).unwrap_or(KeptBody::NotOffered);
-        if kept == KeptBody::New {
+    /// Returns whether a short message should look like a download. An offer without a result is followed by a plain delivery,
+    /// because the device may have no space for the body.
+    pub(super) fn offers_short_body(&self) -> bool {
+        let offer = |history: &mut History| {
+            history.has_open_offer = !history.has_open_offer;
+            history.has_open_offer
+        };
+        self.history(offer) == Some(true)
+    }
+
+    pub(super) fn on_download_begun(&self) {
+        self.history(|history| history.has_open_offer = true);
+    }
+
+    /// Counts a failure of a device that has the whole body and polls again. It must then discard the body, because a lost
+    /// response would otherwise look like the next failure.
+    pub(super) async fn on_kept_body(&self) {
+        if self.history(|history| std::mem::take(&mut history.has_open_offer)) == Some(true) {
             let failed = SessionCommand::FailedDelivery { device: self.device.id.name(), uid: self.head.uid };
             // A core that has stopped counts nothing. The wait keeps the count ahead of the next poll.
             let _ = self.device.store_report(failed).await;
         }
-        kept != KeptBody::NotOffered
     }
 
     /// Fits a response to a proxy, and deals with a message that keeps coming back.
@@ -162,10 +174,13 @@ impl<'a> Attempt<'a> {
         Ok(Verdict::Send(response))
     }
 
-    /// Returns what the connection must remember of a response with a message of this length.
+    /// Returns what the connection must remember of a response, if it matters whether the peer reads it.
     pub(super) fn sent(&self, response: &Response, extent: Extent, length: u32) -> Option<SentRedelivery> {
         // Do not count the first delivery, because that would cost a write for every message.
         if !self.head.resent || extent == Extent::Partial {
+            return None;
+        }
+        if self.evidence != Evidence::Connection && proxies::fits(response.headers()) {
             return None;
         }
         let tag = response.headers().get(header::ETAG)?.to_str().ok()?.trim_matches('"').to_owned();

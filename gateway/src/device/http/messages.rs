@@ -35,6 +35,8 @@ use crate::device::text::DevicePayload;
 /// The length above which the tag of a whole message has its digest, so that the client can resume it. Firmware that only receives
 /// short messages may have no space for such a tag.
 const RESUMABLE_BYTES: usize = 16 << 10;
+/// The longest body that a device must fetch again so that its failures count.
+const REPEATED_BYTES_MAX: u32 = 4 << 20;
 
 /// Returns the path of a message's body.
 pub(in crate::device) fn body_path(device: DeviceId, uid: Uid) -> String {
@@ -101,20 +103,24 @@ pub(super) async fn next(
         let Delivery { packet, source, whole } = *delivery;
         let head = source.head;
         let attempt = Attempt::begin(&device, head).await?;
+        // An overtaking poll never names a kept body.
+        let tracks_body = overtaken.is_none() && attempt.tracks_body(&headers);
         let (response, extent, length) = match whole {
             Some((message, permits)) if request.is_plain() => {
                 let payload = device.link.form.payload(&message);
                 device.link.report_unconverted_text(&head, &message, payload.is_text).await;
                 let length = payload.data.len() as u32;
-                // An overtaking poll never names a kept body.
-                let is_kept = length > 0 && overtaken.is_none() && attempt.offers_body(&headers);
+                let is_kept = tracks_body && length > 0 && attempt.offers_short_body();
                 let digest = is_kept.then(|| [("mq-sha256", hex::encode(Sha256::digest(&payload.data)))]);
                 let response = whole_response(packet, &head, &message, payload, permits);
                 ((digest, response).into_response(), Extent::Whole, length)
             }
             whole => {
                 drop(whole);
-                match Streamer::new(&device, &connection, &request).deliver(packet, source, &attempt).await {
+                match Streamer::new(&device, &connection, &request)
+                    .deliver(packet, source, tracks_body.then_some(&attempt))
+                    .await
+                {
                     Err(gone @ DownloadError::Gone(_)) if request.needs_message() => return Err(gone.into()),
                     // The message has been withdrawn, so the one after it is next.
                     Err(DownloadError::Gone(_)) => continue,
@@ -218,7 +224,7 @@ impl<'a> Streamer<'a> {
         &self,
         packet: u16,
         source: DownloadSource,
-        attempt: &Attempt<'_>,
+        tracked: Option<&Attempt<'_>>,
     ) -> Result<(Response, Extent, u32), DownloadError> {
         let head = source.head;
         let mut opened = self.device.link.clone().open(source, self.device.link.form).await?;
@@ -233,9 +239,11 @@ impl<'a> Streamer<'a> {
         {
             return Ok((other_body().into_response(), Extent::Partial, length));
         }
+        let tracked = if length <= REPEATED_BYTES_MAX { tracked } else { None };
         let has_whole_body = self.request.has_whole_body(length, &tag);
         // This must precede the range's request, after which the download is under way and no failure counts.
-        if has_whole_body && attempt.on_kept_body().await {
+        if has_whole_body && let Some(attempt) = tracked {
+            attempt.on_kept_body().await;
             return Ok((other_body().into_response(), Extent::Partial, length));
         }
         let selection = self.request.select(length, &tag);
@@ -252,6 +260,11 @@ impl<'a> Streamer<'a> {
             Some(range) if range.end == length => Extent::Rest,
             _ => Extent::Partial,
         };
+        if extent == Extent::Whole
+            && let Some(attempt) = tracked
+        {
+            attempt.on_download_begun();
+        }
         Ok((self.respond(&head, opened, &tag, selection), extent, length))
     }
 

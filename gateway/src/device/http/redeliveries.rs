@@ -8,8 +8,7 @@ use mqe::{DeviceName, Uid};
 
 /// The redelivery that checks for a hidden proxy, unless the delivery limit is nearer.
 const PROXY_CHECK_REDELIVERY: u8 = 5;
-/// The redelivery from which a device is made to keep a short body. That needs space on its disk.
-const KEPT_BODY_REDELIVERY: u8 = 2;
+const SUSPECT_REDELIVERIES: u8 = 2;
 
 /// The latest redelivered message of each device.
 #[derive(Debug, Default)]
@@ -24,7 +23,7 @@ impl Redeliveries {
             count: 1,
             was_read: false,
             proxy_check: ProxyCheck::Due { at },
-            offer: BodyOffer::Never,
+            has_open_offer: false,
         };
         self.lock().insert(device, history);
     }
@@ -57,8 +56,9 @@ pub(super) struct History {
     count: u8,
     /// Whether the device or its proxy has read a response to its end.
     pub(super) was_read: bool,
+    /// Whether the body has been sent as a download since the device was last told to discard it.
+    pub(super) has_open_offer: bool,
     proxy_check: ProxyCheck,
-    offer: BodyOffer,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,25 +66,6 @@ enum ProxyCheck {
     Due { at: u8 },
     Sent,
     Found,
-}
-
-/// Whether a short message was made to look like a download.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BodyOffer {
-    Never,
-    Open,
-    Closed,
-}
-
-/// The meaning of a poll which shows that the device has a whole body.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum KeptBody {
-    /// It is an ordinary download.
-    NotOffered,
-    /// The device has received it since the last such poll, and so has failed on it.
-    New,
-    /// The response to the last such poll was lost.
-    Repeated,
 }
 
 impl History {
@@ -110,23 +91,8 @@ impl History {
         self.proxy_check == ProxyCheck::Found
     }
 
-    /// Returns whether the device should keep this redelivery's body. An offer without a result is followed by a plain
-    /// delivery, because the device may have no space for it.
-    pub(super) fn offer_body(&mut self) -> bool {
-        if self.count >= KEPT_BODY_REDELIVERY {
-            self.offer = if self.offer == BodyOffer::Open { BodyOffer::Closed } else { BodyOffer::Open };
-        }
-        self.offer == BodyOffer::Open
-    }
-
-    pub(super) fn on_kept_body(&mut self) -> KeptBody {
-        match self.offer {
-            BodyOffer::Never => KeptBody::NotOffered,
-            BodyOffer::Closed => KeptBody::Repeated,
-            BodyOffer::Open => {
-                self.offer = BodyOffer::Closed;
-                KeptBody::New
-            }
-        }
+    /// Returns whether the message has come back often enough to justify asking the device to keep or discard its body.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.count >= SUSPECT_REDELIVERIES
     }
 }

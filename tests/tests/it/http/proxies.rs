@@ -102,6 +102,29 @@ fn failure_of_a_released_library_counts_behind_a_proxy() {
 }
 
 #[test]
+fn failure_of_a_released_library_on_a_download_counts_behind_a_proxy() {
+    let service = start("[devices]\ndeliveries_max = 2\n");
+    let poison = "p".repeat(1 << 20);
+    std::fs::write(service.folder().join("poison"), &poison).unwrap();
+    succeeds(&service, "send DEV_1 CMD --file poison", "");
+    send(&service, "DEV_1", &["after"]);
+    let mut kept = None;
+    let mut statuses = Vec::new();
+    loop {
+        let response = poll_with(&service, &kept);
+        if response.body == "after" {
+            break;
+        }
+        if response.status != 206 {
+            kept = kept_from(&response);
+        }
+        statuses.push(response.status);
+        assert!(statuses.len() < 20, "{statuses:?}");
+    }
+    assert_eq!(statuses.iter().filter(|status| **status == 200).count(), 3, "{statuses:?}");
+}
+
+#[test]
 fn broken_link_of_a_released_library_does_not_count() {
     let service = start("[devices]\ndeliveries_max = 2\n");
     send(&service, "DEV_1", &["order"]);
@@ -266,6 +289,24 @@ fn long_headers_that_are_read_make_no_dead_letter() {
     let property = send_with_long_property(&service);
     for _ in 0..16 {
         assert_eq!(call(&service, "GET messages/next", &[VIA], "").header("mq-properties"), property);
+    }
+}
+
+#[test]
+fn long_headers_on_a_connection_that_a_proxy_keeps_make_no_dead_letter() {
+    let service = start("[limits]\nhandshake_seconds_max = 1\n");
+    let property = send_with_long_property(&service);
+    let poll = || begin_request(&service, "GET messages/next", &[VIA, "Connection: keep-alive"], "");
+    let mut idle = Vec::new();
+    for delivery in 1..=9 {
+        let mut stream = poll();
+        let head = read_through(&mut stream, b"\r\n\r\n");
+        assert!(String::from_utf8(head).unwrap().contains(&property));
+        if delivery == 2 {
+            // The gateway closes the connection.
+            stream.read_to_end(&mut Vec::new()).unwrap();
+        }
+        idle.push(stream);
     }
 }
 
