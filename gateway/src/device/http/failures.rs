@@ -10,7 +10,7 @@ use super::messages::messages_path;
 use super::problem::Problem;
 use super::proxies::{self, fit_headers};
 use super::range::BodyRequest;
-use super::redeliveries::History;
+use super::redeliveries::{History, TRIALS};
 use super::routes::Device;
 use super::session::unavailable;
 use crate::core::{RefusedAction, SessionCommand};
@@ -47,7 +47,7 @@ pub(super) struct SentRedelivery {
     pub(super) uid: Uid,
     length: u32,
     tag: String,
-    evidence: Evidence,
+    can_count: bool,
 }
 
 impl SentRedelivery {
@@ -57,7 +57,7 @@ impl SentRedelivery {
             history.was_read = true;
             history.has_hidden_proxy()
         });
-        self.evidence == Evidence::Connection && !server.distrusts_connection(has_hidden_proxy == Some(true))
+        self.can_count && !server.distrusts_connection(has_hidden_proxy == Some(true))
     }
 
     /// Returns whether the next poll shows that the device lacks a part after all.
@@ -124,14 +124,16 @@ impl<'a> Attempt<'a> {
         self.history(|history| history.has_open_offer = true);
     }
 
-    /// Counts a failure of a device that has the whole body and polls again. It must then discard the body, because a lost
-    /// response would otherwise look like the next failure.
-    pub(super) async fn on_kept_body(&self) {
+    /// Counts a failure of a device that has the whole body and polls again, and returns whether it must discard the body.
+    /// Otherwise a lost response would look like the next failure.
+    pub(super) async fn on_kept_body(&self) -> bool {
+        let must_discard = self.history(|history| history.demands_discard()) == Some(true);
         if self.history(|history| std::mem::take(&mut history.has_open_offer)) == Some(true) {
             let failed = SessionCommand::FailedDelivery { device: self.device.id.name(), uid: self.head.uid };
             // A core that has stopped counts nothing. The wait keeps the count ahead of the next poll.
             let _ = self.device.store_report(failed).await;
         }
+        must_discard
     }
 
     /// Fits a response to a proxy, and deals with a message that keeps coming back.
@@ -143,30 +145,33 @@ impl<'a> Attempt<'a> {
         extent: Extent,
     ) -> Result<Verdict, Problem> {
         let fits = fit_headers(request, response.headers_mut());
+        let was_read = self.history(|history| history.was_read) == Some(true);
         let may_hide_proxy =
             !self.is_proxied && self.evidence == Evidence::Connection && extent != Extent::Partial;
         if may_hide_proxy && self.history(History::take_proxy_check) == Some(true) {
+            let has_large_buffer = was_read && proxies::exceeds_default_buffer(response.headers());
             response = (self.proxy_check(overtaken), response).into_response();
-            if !proxies::fits(response.headers()) {
-                // nginx refuses long headers before it sees the check, so that needs a response of its own.
-                let text =
-                    "the gateway is checking whether a proxy refuses the message's long headers; poll again";
-                let refusal = Problem::from(Refusal::new(ErrorCode::LATER, 1_000, text));
-                return Ok(Verdict::Send((self.proxy_check(overtaken), refusal).into_response()));
+            // nginx refuses long headers before it sees the check, so that needs a response of its own.
+            if !has_large_buffer && !proxies::fits(response.headers()) {
+                return Ok(Verdict::Send((self.proxy_check(overtaken), long_header_test()).into_response()));
             }
         }
 
         let is_repeated =
             matches!(extent, Extent::Whole | Extent::Repeat) && self.head.deliveries >= BLOCKING_DELIVERIES;
-        let is_refused =
-            !fits && extent == Extent::Whole && self.history(|history| history.was_read) != Some(true);
-        if is_repeated && self.is_proxied && is_refused {
+        let may_be_refused = !fits && !was_read && extent == Extent::Whole;
+        if may_be_refused && self.is_proxied && self.head.deliveries >= BLOCKING_DELIVERIES - TRIALS {
+            // A proxy stops reading a long body when its link breaks, so only a short one shows whether it takes the headers.
+            let length = proxies::header_bytes(response.headers());
             drop(response);
-            self.reject_long_headers().await?;
-            return Ok(Verdict::Rejected);
+            if self.history(History::take_header_trial) == Some(false) {
+                self.reject_long_headers().await?;
+                return Ok(Verdict::Rejected);
+            }
+            return Ok(Verdict::Send(proxies::pad_refusal(long_header_test().into_response(), length)));
         }
         // A proxy that does not show itself refuses long headers too.
-        if is_repeated && (self.is_proxied || is_refused) {
+        if is_repeated && (self.is_proxied || may_be_refused) {
             self.device
                 .notify(SessionCommand::Blocked { device: self.device.id.name(), uid: self.head.uid })
                 .await;
@@ -180,16 +185,17 @@ impl<'a> Attempt<'a> {
         if !self.head.resent || extent == Extent::Partial {
             return None;
         }
-        if self.evidence != Evidence::Connection && proxies::fits(response.headers()) {
+        let can_count = self.evidence == Evidence::Connection && !response.status().is_server_error();
+        if !can_count && proxies::fits(response.headers()) {
             return None;
         }
-        let tag = response.headers().get(header::ETAG)?.to_str().ok()?.trim_matches('"').to_owned();
+        let tag = response.headers().get(header::ETAG).and_then(|tag| tag.to_str().ok()).unwrap_or_default();
         Some(SentRedelivery {
             device: self.device.id.name(),
             uid: self.head.uid,
             length,
-            tag,
-            evidence: self.evidence,
+            tag: tag.trim_matches('"').to_owned(),
+            can_count,
         })
     }
 
@@ -198,7 +204,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Returns a header that clients ignore, and that makes nginx repeat the poll with a mark. From version 1.29.7 on, nothing
-    /// else shows a bare `proxy_pass`. It is sent once, because it costs the delivery if nginx maps a prefix to the listener.
+    /// else shows a bare `proxy_pass`. It is sent rarely, because it costs the delivery if nginx maps a prefix to the listener.
     fn proxy_check(&self, overtaken: Option<Uid>) -> [(&'static str, String); 1] {
         let overtake = overtaken.map(|uid| format!("&overtake={uid}")).unwrap_or_default();
         [(
@@ -244,4 +250,9 @@ fn is_proxied(device: &Device, uid: Uid) -> bool {
     let redeliveries = &device.sessions.server.traffic.redeliveries;
     device.is_proxied
         || redeliveries.update(&device.id.name(), uid, |history| history.has_hidden_proxy()) == Some(true)
+}
+
+fn long_header_test() -> Problem {
+    let text = "the gateway is checking whether a proxy refuses the message's long headers; poll again";
+    Refusal::new(ErrorCode::LATER, 1_000, text).into()
 }

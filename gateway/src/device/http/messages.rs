@@ -242,8 +242,10 @@ impl<'a> Streamer<'a> {
         let tracked = if length <= REPEATED_BYTES_MAX { tracked } else { None };
         let has_whole_body = self.request.has_whole_body(length, &tag);
         // This must precede the range's request, after which the download is under way and no failure counts.
-        if has_whole_body && let Some(attempt) = tracked {
-            attempt.on_kept_body().await;
+        if has_whole_body
+            && let Some(attempt) = tracked
+            && attempt.on_kept_body().await
+        {
             return Ok((other_body().into_response(), Extent::Partial, length));
         }
         let selection = self.request.select(length, &tag);

@@ -6,8 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mqe::{DeviceName, Uid};
 
-/// The redelivery that checks for a hidden proxy, unless the delivery limit is nearer.
+/// The first redelivery that checks for a hidden proxy, unless the delivery limit is nearer.
 const PROXY_CHECK_REDELIVERY: u8 = 5;
+/// How often a test of the proxy is made, because a client that closes at the wrong moment spoils one.
+pub(super) const TRIALS: u8 = 3;
 const SUSPECT_REDELIVERIES: u8 = 2;
 
 /// The latest redelivered message of each device.
@@ -17,12 +19,13 @@ pub(in crate::device) struct Redeliveries(Mutex<HashMap<DeviceName, History>>);
 impl Redeliveries {
     /// Begins the history of a message. `failures_left` is the distance to the delivery limit, if there is one.
     pub(super) fn begin(&self, device: DeviceName, uid: Uid, failures_left: Option<u8>) {
-        let at = PROXY_CHECK_REDELIVERY.min(failures_left.unwrap_or(u8::MAX));
+        let latest = failures_left.unwrap_or(u8::MAX).saturating_sub(TRIALS - 1);
         let history = History {
             uid,
             count: 1,
             was_read: false,
-            proxy_check: ProxyCheck::Due { at },
+            proxy_check: ProxyCheck::Due { at: PROXY_CHECK_REDELIVERY.min(latest), left: TRIALS },
+            header_trials_left: TRIALS,
             has_open_offer: false,
         };
         self.lock().insert(device, history);
@@ -59,12 +62,12 @@ pub(super) struct History {
     /// Whether the body has been sent as a download since the device was last told to discard it.
     pub(super) has_open_offer: bool,
     proxy_check: ProxyCheck,
+    header_trials_left: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ProxyCheck {
-    Due { at: u8 },
-    Sent,
+    Due { at: u8, left: u8 },
     Found,
 }
 
@@ -73,13 +76,27 @@ impl History {
         self.count = self.count.saturating_add(1);
     }
 
-    /// Returns whether this redelivery must check for a hidden proxy. Only one does.
+    /// Returns whether this redelivery must check for a hidden proxy.
     pub(super) fn take_proxy_check(&mut self) -> bool {
-        let is_due = matches!(self.proxy_check, ProxyCheck::Due { at } if self.count >= at);
-        if is_due {
-            self.proxy_check = ProxyCheck::Sent;
+        match &mut self.proxy_check {
+            ProxyCheck::Due { at, left: left @ 1.. } if self.count >= *at => {
+                *left -= 1;
+                true
+            }
+            _ => false,
         }
-        is_due
+    }
+
+    /// Returns whether the proxy gets a further chance to read the message's long headers.
+    pub(super) fn take_header_trial(&mut self) -> bool {
+        let is_left = self.header_trials_left > 0;
+        self.header_trials_left = self.header_trials_left.saturating_sub(1);
+        is_left
+    }
+
+    /// Returns whether a device that has kept the body must discard it. One that refuses still gets every other delivery.
+    pub(super) fn demands_discard(&self) -> bool {
+        self.has_open_offer || !self.count.is_multiple_of(2)
     }
 
     /// Records the result of the check, and returns whether that is news.

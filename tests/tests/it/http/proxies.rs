@@ -134,9 +134,8 @@ fn broken_link_of_a_released_library_does_not_count() {
         assert_eq!(poll_with(&service, &all_but_one_byte).body, "er");
     }
     // The handler fails once, and every later response is lost.
-    for _ in 0..8 {
-        assert_eq!(poll_with(&service, &kept).status, 412);
-    }
+    assert_eq!(poll_with(&service, &kept).status, 412);
+    assert_eq!((0..8).filter(|_| poll_with(&service, &kept).status == 412).count(), 4);
 
     // A device without space for the body gets every other delivery as before.
     let offers = (0..8).filter(|_| kept_from(&poll_with(&service, &None)).is_some());
@@ -185,9 +184,13 @@ fn start_hidden_proxy(service: &Service, connection: &str) -> (Process, SocketAd
 }
 
 fn poll_at(proxy: SocketAddr, headers: &str) -> Response {
+    get_at(proxy, "messages/next?wait=30", headers)
+}
+
+fn get_at(proxy: SocketAddr, path: &str, headers: &str) -> Response {
     let mut stream = TcpStream::connect(proxy).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    write!(stream, "GET /v1/devices/DEV-1/messages/next?wait=30 HTTP/1.0\r\n{headers}\r\n").unwrap();
+    write!(stream, "GET /v1/devices/DEV-1/{path} HTTP/1.0\r\n{headers}\r\n").unwrap();
     read_response(stream)
 }
 
@@ -277,7 +280,7 @@ fn headers_that_nginx_refuses_block_no_later_message() {
         let service = start("");
         let (_nginx, proxy) = start_hidden_proxy(&service, "");
         send_with_long_property(&service);
-        assert!((0..9).any(|_| poll_at(proxy, headers).body == "after"), "{headers}");
+        assert!((0..12).any(|_| poll_at(proxy, headers).body == "after"), "{headers}");
         assert_eq!(dead_letters(&service, 1)[0].0, Reason::PROPERTIES_TOO_BIG);
         wait_for_device_details(&service, "DEV-1", "proxy_buffer_size");
     }
@@ -286,10 +289,48 @@ fn headers_that_nginx_refuses_block_no_later_message() {
 #[test]
 fn long_headers_that_are_read_make_no_dead_letter() {
     let service = start("");
-    let property = send_with_long_property(&service);
+    let property = format!("note={}", "x".repeat(5_000));
+    succeeds(&service, &format!("send DEV_1 CMD order --property {property}"), "");
+    // The link breaks in each body, so only the short response of a trial is read.
+    let mut statuses = Vec::new();
     for _ in 0..16 {
-        assert_eq!(call(&service, "GET messages/next", &[VIA], "").header("mq-properties"), property);
+        let mut stream = begin_request(&service, "GET messages/next", &[VIA], "");
+        let head = String::from_utf8(read_through(&mut stream, b"\r\n\r\n")).unwrap();
+        if !head.contains(&property) {
+            assert!(head.starts_with("HTTP/1.1 503") && head.len() > property.len(), "{head}");
+            stream.read_to_end(&mut Vec::new()).unwrap();
+        }
+        statuses.push(head[9..12].to_owned());
     }
+    assert_eq!(statuses[3], "503");
+    assert_eq!(statuses[15], "200");
+}
+
+#[suite::tools]
+#[test]
+fn download_whose_headers_just_pass_nginx_can_be_resumed() {
+    let service = start("");
+    let (_nginx, proxy) = start_hidden_proxy(&service, "");
+    let mut passed = Vec::new();
+    for length in (3_300..3_600).step_by(25) {
+        succeeds(&service, &format!("send DEV_1 CMD order --property note={}", "x".repeat(length)), "");
+        let uid = get_next_message(&service).header("mq-uid").to_owned();
+        let status = |headers| get_at(proxy, &format!("messages/{uid}/body"), headers).status;
+        if status("") == 200 {
+            assert_eq!(status("Range: bytes=1-\r\n"), 206, "{length}");
+            passed.push(length);
+        }
+        assert_eq!(call(&service, &format!("DELETE messages/{uid}"), &[], "").status, 204);
+    }
+    assert!((1..12).contains(&passed.len()), "{passed:?}");
+}
+
+#[test]
+fn check_for_a_hidden_proxy_is_repeated_before_the_limit() {
+    let service = start("");
+    send(&service, "DEV_1", &["order"]);
+    let checks = (1..=10).filter(|_| get_next_message(&service).head.contains("x-accel-redirect"));
+    assert_eq!(Vec::from_iter(checks), [6, 7, 8]);
 }
 
 #[test]
