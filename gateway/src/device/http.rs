@@ -134,11 +134,6 @@ pub(super) async fn serve(
         };
         if connection.receipt.is_confirmed() {
             connection.on_response_read(&server).await;
-        } else if outcome.as_ref().is_err_and(hyper::Error::is_timeout)
-            && let Some(sent) = connection.replace_redelivered(None)
-        {
-            // A proxy that refuses a response closes at once. This one has kept the idle connection.
-            sent.on_read(&server);
         }
         if let Err(error) = outcome {
             log_failure(&error);

@@ -39,6 +39,8 @@ pub(super) fn exceeds_default_buffer(response: &HeaderMap) -> bool {
 
 /// Makes the head of a 503 as long as that of a 200 with `length` bytes of headers.
 pub(super) fn pad_refusal(refusal: Response, length: usize) -> Response {
+    // Only the proxy's close shows at once that it has read the response.
+    let refusal = ([(header::CONNECTION, "close")], refusal).into_response();
     let own_bytes =
         header_bytes(refusal.headers()) + "mq-padding: \r\n".len() + "Service Unavailable".len() - "OK".len();
     ([("mq-padding", "0".repeat(length.saturating_sub(own_bytes)))], refusal).into_response()
