@@ -17,7 +17,7 @@ use crate::core::{RefusedAction, SessionCommand};
 use crate::device::core_connection::Refusal;
 use crate::device::{BLOCKING_DELIVERIES, DeviceServer};
 
-/// What counts as a failed delivery.
+/// The kind of evidence by which a delivery counts as failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evidence {
     /// The device's report.
@@ -32,7 +32,7 @@ pub(super) enum Evidence {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
     Whole,
-    /// What the device lacks of a download.
+    /// The remaining range of a resumed download.
     Rest,
     /// The end of a body that the device already has.
     Repeat,

@@ -32,7 +32,7 @@ pub(super) fn fits(response: &HeaderMap) -> bool {
     header_bytes(response) <= HEADER_BYTES_MAX
 }
 
-/// Returns whether they certainly do not.
+/// Returns whether a response's headers certainly exceed a proxy's default buffer.
 pub(super) fn exceeds_default_buffer(response: &HeaderMap) -> bool {
     header_bytes(response) > DEFAULT_BUFFER_BYTES
 }

@@ -8,7 +8,7 @@ use mqe::{DeviceName, Uid};
 
 /// The first redelivery that checks for a hidden proxy, unless the delivery limit is nearer.
 const PROXY_CHECK_REDELIVERY: u8 = 5;
-/// How often a test of the proxy is made, because a client that closes at the wrong moment spoils one.
+/// The number of times that each proxy test is sent, because an aborted poll can invalidate one.
 pub(super) const TRIALS: u8 = 3;
 const SUSPECT_REDELIVERIES: u8 = 2;
 
@@ -99,7 +99,7 @@ impl History {
         self.has_open_offer || !self.count.is_multiple_of(2)
     }
 
-    /// Records the result of the check, and returns whether that is news.
+    /// Records the result of the check, and returns whether the proxy was unknown until now.
     pub(super) fn set_hidden_proxy(&mut self) -> bool {
         std::mem::replace(&mut self.proxy_check, ProxyCheck::Found) != ProxyCheck::Found
     }
