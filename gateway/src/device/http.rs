@@ -9,6 +9,7 @@ mod messages;
 mod origin;
 mod problem;
 mod proxies;
+mod proxy_check;
 mod range;
 mod redeliveries;
 mod routes;

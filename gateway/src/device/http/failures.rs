@@ -1,19 +1,23 @@
 //! Decides what shows that an HTTP device has failed on a message (http.md#failed-deliveries).
 
+use std::sync::Arc;
+
+use axum::body::HttpBody;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use mq_wire::Reason;
 use mqe::frame::{ErrorCode, MessageHead};
 use mqe::{DeviceName, Uid};
 
-use super::messages::messages_path;
 use super::problem::Problem;
 use super::proxies::{self, fit_headers};
+use super::proxy_check::Trial;
 use super::range::BodyRequest;
-use super::redeliveries::{History, TRIALS};
+use super::redeliveries::{HEADER_TRIALS, History};
 use super::routes::Device;
 use super::session::unavailable;
-use crate::core::{RefusedAction, SessionCommand};
+use crate::clock;
+use crate::core::{Command, Lane, RefusedAction, SessionCommand};
 use crate::device::core_connection::Refusal;
 use crate::device::{BLOCKING_DELIVERIES, DeviceServer};
 
@@ -48,14 +52,23 @@ pub(super) struct SentRedelivery {
     length: u32,
     tag: String,
     can_count: bool,
+    /// Whether a peer that reads it can read the message's headers.
+    tests_headers: bool,
+    trial: Option<Trial>,
 }
 
 impl SentRedelivery {
     /// Records that the peer has read the response, and returns whether that counts unless the message is settled.
     pub(super) fn on_read(&self, server: &DeviceServer) -> bool {
-        let has_hidden_proxy = server.traffic.redeliveries.update(&self.device, self.uid, |history| {
-            history.was_read = true;
-            history.has_hidden_proxy()
+        let redeliveries = &server.traffic.redeliveries;
+        let now = clock::instant();
+        if let Some(trial) = self.trial.filter(|trial| trial.is_under_way(now)) {
+            redeliveries.update(&self.device, self.uid, |history| history.proxy_check.on_left(trial, now));
+            return false;
+        }
+        let has_hidden_proxy = redeliveries.update(&self.device, self.uid, |history| {
+            history.was_read |= self.tests_headers;
+            history.proxy_check.has_found_proxy()
         });
         self.can_count && !server.distrusts_connection(has_hidden_proxy == Some(true))
     }
@@ -68,7 +81,7 @@ impl SentRedelivery {
 
 /// The outcome of [`Attempt::finish`].
 pub(super) enum Verdict {
-    Send(Response),
+    Send(Response, Option<SentRedelivery>),
     /// The message has become a dead letter, so the one after it is next.
     Rejected,
 }
@@ -140,77 +153,73 @@ impl<'a> Attempt<'a> {
     pub(super) async fn finish(
         &self,
         request: &HeaderMap,
-        overtaken: Option<Uid>,
         mut response: Response,
         extent: Extent,
+        length: u32,
     ) -> Result<Verdict, Problem> {
         let fits = fit_headers(request, response.headers_mut());
-        let was_read = self.history(|history| history.was_read) == Some(true);
-        let may_hide_proxy =
-            !self.is_proxied && self.evidence == Evidence::Connection && extent != Extent::Partial;
-        if may_hide_proxy && self.history(History::take_proxy_check) == Some(true) {
-            let has_large_buffer = was_read && proxies::exceeds_default_buffer(response.headers());
-            response = (self.proxy_check(overtaken), response).into_response();
-            // nginx refuses long headers before it sees the check, so that needs a response of its own.
-            if !has_large_buffer && !proxies::fits(response.headers()) {
-                return Ok(Verdict::Send((self.proxy_check(overtaken), long_header_test()).into_response()));
-            }
+        if extent == Extent::Partial {
+            return Ok(Verdict::Send(response, None));
         }
 
-        let is_repeated =
-            matches!(extent, Extent::Whole | Extent::Repeat) && self.head.deliveries >= BLOCKING_DELIVERIES;
+        let was_read = self.history(|history| history.was_read) == Some(true);
         let may_be_refused = !fits && !was_read && extent == Extent::Whole;
-        if may_be_refused && self.is_proxied && self.head.deliveries >= BLOCKING_DELIVERIES - TRIALS {
+        if may_be_refused && self.is_proxied && self.head.deliveries >= BLOCKING_DELIVERIES - HEADER_TRIALS {
             // A proxy stops reading a long body when its link breaks, so only a short one shows whether it takes the headers.
-            let length = proxies::header_bytes(response.headers());
+            let header_bytes = proxies::header_bytes(response.headers());
             drop(response);
             if self.history(History::take_header_trial) == Some(false) {
                 self.reject_long_headers().await?;
                 return Ok(Verdict::Rejected);
             }
-            return Ok(Verdict::Send(proxies::pad_refusal(long_header_test().into_response(), length)));
+            return Ok(self.send(proxies::pad_refusal(trial_refusal(), header_bytes), length, None));
         }
+
+        let is_repeated = extent != Extent::Rest && self.head.deliveries >= BLOCKING_DELIVERIES;
         // A proxy that does not show itself refuses long headers too.
         if is_repeated && (self.is_proxied || may_be_refused) {
             self.device
                 .notify(SessionCommand::Blocked { device: self.device.id.name(), uid: self.head.uid })
                 .await;
         }
-        Ok(Verdict::Send(response))
+
+        let may_hide_proxy = !self.is_proxied && self.evidence == Evidence::Connection;
+        let trial = self.history(|history| may_hide_proxy.then(|| history.begin_proxy_trial())?).flatten();
+        if let Some(trial) = trial {
+            // A trial needs a body to delay, and headers that nginx does not refuse before it has seen the redirect.
+            let has_large_buffer = was_read && proxies::exceeds_default_buffer(response.headers());
+            if response.body().is_end_stream() || !(has_large_buffer || proxies::fits(response.headers())) {
+                response = trial_refusal();
+            }
+            let server = Arc::clone(&self.device.sessions.server);
+            response = trial.apply(response, on_waited(server, self.device.id.name(), self.head.uid, trial));
+        }
+        Ok(self.send(response, length, trial))
     }
 
-    /// Returns what the connection must remember of a response, if it matters whether the peer reads it.
-    pub(super) fn sent(&self, response: &Response, extent: Extent, length: u32) -> Option<SentRedelivery> {
-        // Do not count the first delivery, because that would cost a write for every message.
-        if !self.head.resent || extent == Extent::Partial {
-            return None;
-        }
+    /// Adds what the connection must remember of a response, if it matters whether the peer reads it.
+    fn send(&self, response: Response, length: u32, trial: Option<Trial>) -> Verdict {
         let can_count = self.evidence == Evidence::Connection && !response.status().is_server_error();
-        if !can_count && proxies::fits(response.headers()) {
-            return None;
+        let tests_headers = can_count || !proxies::fits(response.headers());
+        // Do not count the first delivery, because that would cost a write for every message.
+        if !self.head.resent || !tests_headers && trial.is_none() {
+            return Verdict::Send(response, None);
         }
         let tag = response.headers().get(header::ETAG).and_then(|tag| tag.to_str().ok()).unwrap_or_default();
-        Some(SentRedelivery {
+        let sent = SentRedelivery {
             device: self.device.id.name(),
             uid: self.head.uid,
             length,
             tag: tag.trim_matches('"').to_owned(),
             can_count,
-        })
+            tests_headers,
+            trial,
+        };
+        Verdict::Send(response, Some(sent))
     }
 
     fn history<T>(&self, change: impl FnOnce(&mut History) -> T) -> Option<T> {
         self.device.sessions.server.traffic.redeliveries.update(&self.device.id.name(), self.head.uid, change)
-    }
-
-    /// Returns a header that clients ignore, and that makes nginx repeat the poll with a mark. From version 1.29.7 on, nothing
-    /// else shows a bare `proxy_pass`. It is sent rarely, because it costs the delivery if nginx maps a prefix to the listener.
-    fn proxy_check(&self, overtaken: Option<Uid>) -> [(&'static str, String); 1] {
-        let overtake = overtaken.map(|uid| format!("&overtake={uid}")).unwrap_or_default();
-        [(
-            "x-accel-redirect",
-            format!("{}/next?proxied={}{overtake}", messages_path(self.device.id), self.head.uid),
-        )]
     }
 
     /// Makes a message a dead letter whose headers a proxy evidently refuses, so that it blocks no later one.
@@ -235,24 +244,26 @@ pub(super) fn evidence(device: &Device, uid: Uid) -> Evidence {
     }
 }
 
-/// Takes back the failures that were inferred for a message, because nginx has followed its check.
-pub(super) async fn on_hidden_proxy(device: &Device, uid: Uid) -> Result<(), Problem> {
-    let server = &device.sessions.server;
-    let name = device.id.name();
-    let is_news = server.traffic.redeliveries.update(&name, uid, History::set_hidden_proxy) == Some(true);
-    if server.distrusts_connection(is_news) {
-        device.store_report(SessionCommand::ClearFailures { device: name }).await?;
-    }
-    Ok(())
-}
-
 fn is_proxied(device: &Device, uid: Uid) -> bool {
     let redeliveries = &device.sessions.server.traffic.redeliveries;
     device.is_proxied
-        || redeliveries.update(&device.id.name(), uid, |history| history.has_hidden_proxy()) == Some(true)
+        || redeliveries.update(&device.id.name(), uid, |history| history.proxy_check.has_found_proxy())
+            == Some(true)
 }
 
-fn long_header_test() -> Problem {
-    let text = "the gateway is checking whether a proxy refuses the message's long headers; poll again";
-    Refusal::new(ErrorCode::LATER, 1_000, text).into()
+/// Records that the peer has waited for a trial's body. If that shows a proxy, the inferred failures are taken back.
+async fn on_waited(server: Arc<DeviceServer>, device: DeviceName, uid: Uid, trial: Trial) {
+    let redeliveries = &server.traffic.redeliveries;
+    let has_found_proxy = redeliveries.update(&device, uid, |history| history.proxy_check.on_waited(trial));
+    if server.distrusts_connection(has_found_proxy == Some(true)) {
+        let clear = Command::Session(SessionCommand::ClearFailures { device });
+        // Ignore the error: after a restart, the check is repeated before the limit.
+        let _ = server.core.connection().send(Lane::Control, clear).await;
+    }
+}
+
+/// Returns the response of a trial for which the message is unsuitable.
+fn trial_refusal() -> Response {
+    let text = "the gateway is checking whether a proxy keeps the message from the device; poll again";
+    Problem::from(Refusal::new(ErrorCode::LATER, 1_000, text)).into_response()
 }

@@ -20,7 +20,7 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::Connection;
-use super::failures::{self, Attempt, Extent, Verdict};
+use super::failures::{Attempt, Extent, Verdict};
 use super::headers::TRACE_CONTEXT;
 use super::problem::Problem;
 use super::proxies::fit_headers;
@@ -40,11 +40,7 @@ const REPEATED_BYTES_MAX: u32 = 4 << 20;
 
 /// Returns the path of a message's body.
 pub(in crate::device) fn body_path(device: DeviceId, uid: Uid) -> String {
-    format!("{}/{uid}/body", messages_path(device))
-}
-
-pub(super) fn messages_path(device: DeviceId) -> String {
-    format!("/v1/devices/{}/messages", device.as_str().replace('%', "%25"))
+    format!("/v1/devices/{}/messages/{uid}/body", device.as_str().replace('%', "%25"))
 }
 
 #[derive(Deserialize)]
@@ -53,8 +49,6 @@ pub(super) struct NextQuery {
     #[serde(default)]
     wait: u32,
     overtake: Option<String>,
-    /// The message for which nginx has followed the check for a hidden proxy.
-    proxied: Option<String>,
 }
 
 pub(super) async fn next(
@@ -63,15 +57,12 @@ pub(super) async fn next(
     query: Result<Query<NextQuery>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let Query(NextQuery { wait, overtake, proxied }) = query?;
+    let Query(NextQuery { wait, overtake }) = query?;
     let wait_ms = wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
     let overtaken = overtake.as_deref().map(parse_uid).transpose()?;
     let request = BodyRequest::parse(&headers)?;
     check_concurrency(&device)?;
     let name = device.id.name();
-    if let Some(uid) = proxied.as_deref().map(parse_uid).transpose()? {
-        failures::on_hidden_proxy(&device, uid).await?;
-    }
     // Such a request must not start a delivery. After a restart, that would look like one that the client has begun.
     if request.needs_earlier_delivery() {
         let core = device.sessions.server.core.connection();
@@ -129,8 +120,8 @@ pub(super) async fn next(
             }
         };
 
-        if let Verdict::Send(response) = attempt.finish(&headers, overtaken, response, extent).await? {
-            connection.replace_redelivered(attempt.sent(&response, extent, length));
+        if let Verdict::Send(response, sent) = attempt.finish(&headers, response, extent, length).await? {
+            connection.replace_redelivered(sent);
             return Ok(response);
         }
     }

@@ -6,10 +6,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mqe::{DeviceName, Uid};
 
+use super::proxy_check::{ProxyCheck, Trial};
+use crate::clock;
+
 /// The first redelivery that checks for a hidden proxy, unless the delivery limit is nearer.
 const PROXY_CHECK_REDELIVERY: u8 = 5;
-/// The number of times that each proxy test is sent, because an aborted poll can invalidate one.
-pub(super) const TRIALS: u8 = 3;
+/// The number of times that a proxy is offered long headers, because an aborted poll can invalidate a trial.
+pub(super) const HEADER_TRIALS: u8 = 3;
 const SUSPECT_REDELIVERIES: u8 = 2;
 
 /// The latest redelivered message of each device.
@@ -19,13 +22,15 @@ pub(in crate::device) struct Redeliveries(Mutex<HashMap<DeviceName, History>>);
 impl Redeliveries {
     /// Begins the history of a message. `failures_left` is the distance to the delivery limit, if there is one.
     pub(super) fn begin(&self, device: DeviceName, uid: Uid, failures_left: Option<u8>) {
-        let latest = failures_left.unwrap_or(u8::MAX).saturating_sub(TRIALS - 1);
+        // The failure of the previous delivery may not have been counted yet.
+        let latest = failures_left.unwrap_or(u8::MAX).saturating_sub(1);
         let history = History {
             uid,
             count: 1,
             was_read: false,
-            proxy_check: ProxyCheck::Due { at: PROXY_CHECK_REDELIVERY.min(latest), left: TRIALS },
-            header_trials_left: TRIALS,
+            proxy_check: ProxyCheck::default(),
+            first_proxy_trial: PROXY_CHECK_REDELIVERY.min(latest),
+            header_trials_left: HEADER_TRIALS,
             has_open_offer: false,
         };
         self.lock().insert(device, history);
@@ -61,14 +66,9 @@ pub(super) struct History {
     pub(super) was_read: bool,
     /// Whether the body has been sent as a download since the device was last told to discard it.
     pub(super) has_open_offer: bool,
-    proxy_check: ProxyCheck,
+    pub(super) proxy_check: ProxyCheck,
+    first_proxy_trial: u8,
     header_trials_left: u8,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ProxyCheck {
-    Due { at: u8, left: u8 },
-    Found,
 }
 
 impl History {
@@ -76,15 +76,12 @@ impl History {
         self.count = self.count.saturating_add(1);
     }
 
-    /// Returns whether this redelivery must check for a hidden proxy.
-    pub(super) fn take_proxy_check(&mut self) -> bool {
-        match &mut self.proxy_check {
-            ProxyCheck::Due { at, left: left @ 1.. } if self.count >= *at => {
-                *left -= 1;
-                true
-            }
-            _ => false,
+    /// Returns the trial with which this redelivery must check for a hidden proxy, if any.
+    pub(super) fn begin_proxy_trial(&mut self) -> Option<Trial> {
+        if self.count < self.first_proxy_trial {
+            return None;
         }
+        self.proxy_check.begin_trial(clock::instant())
     }
 
     /// Returns whether the proxy gets a further chance to read the message's long headers.
@@ -97,15 +94,6 @@ impl History {
     /// Returns whether a device that has kept the body must discard it. One that refuses still gets every other delivery.
     pub(super) fn demands_discard(&self) -> bool {
         self.has_open_offer || !self.count.is_multiple_of(2)
-    }
-
-    /// Records the result of the check, and returns whether the proxy was unknown until now.
-    pub(super) fn set_hidden_proxy(&mut self) -> bool {
-        std::mem::replace(&mut self.proxy_check, ProxyCheck::Found) != ProxyCheck::Found
-    }
-
-    pub(super) fn has_hidden_proxy(&self) -> bool {
-        self.proxy_check == ProxyCheck::Found
     }
 
     /// Returns whether the message has come back often enough to justify asking the device to keep or discard its body.

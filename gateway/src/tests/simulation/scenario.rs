@@ -280,6 +280,11 @@ impl Scenario {
         self.is_behind_proxy(device) && (device + self.messages.len()).is_multiple_of(2)
     }
 
+    /// Returns whether an HTTP device's proxy is an nginx that adds no header.
+    pub(super) fn has_hidden_proxy(&self, device: usize) -> bool {
+        self.is_behind_proxy(device) && (device + self.messages.len()) % 4 < 2
+    }
+
     pub(super) fn is_download(&self, message: usize) -> bool {
         self.has(Downloads) && self.messages[message].data_bytes() > DOWNLOAD_BYTES as usize
     }

@@ -171,13 +171,18 @@ fn poll_for_the_last_byte_on_the_same_connection_counts_without_a_proxy() {
 }
 
 /// Starts nginx as a bare `proxy_pass` behaves from version 1.29.7 on, or with HTTP/1.1 and a new connection for each request.
+/// The gateway is under a prefix, beside another site.
 fn start_hidden_proxy(service: &Service, connection: &str) -> (Process, SocketAddr) {
     let address = free_address();
     let http = format!(
         "upstream gateway {{ server {}; keepalive 8; }}
         proxy_http_version 1.1;
         proxy_set_header Connection '{connection}';
-        server {{ listen {address}; location / {{ proxy_pass http://gateway; }} }}",
+        server {{
+            listen {address};
+            location /mqe/ {{ proxy_pass http://gateway/; }}
+            location / {{ return 200 'another site'; }}
+        }}",
         service.http()
     );
     (nginx::start(service, "", &http, &[address]), address)
@@ -190,21 +195,24 @@ fn poll_at(proxy: SocketAddr, headers: &str) -> Response {
 fn get_at(proxy: SocketAddr, path: &str, headers: &str) -> Response {
     let mut stream = TcpStream::connect(proxy).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    write!(stream, "GET /v1/devices/DEV-1/{path} HTTP/1.0\r\n{headers}\r\n").unwrap();
+    write!(stream, "GET /mqe/v1/devices/DEV-1/{path} HTTP/1.0\r\n{headers}\r\n").unwrap();
     read_response(stream)
 }
 
 #[suite::tools]
 #[test]
 fn nginx_that_does_not_show_itself_makes_no_dead_letter() {
-    for (limit, connection) in [(10, ""), (10, "close"), (1, ""), (2, "close")] {
+    for (limit, connection, body) in
+        [(10, "", "order"), (10, "close", ""), (1, "", ""), (2, "close", "order")]
+    {
         let mut service = start(&format!("[devices]\ndeliveries_max = {limit}\n"));
         let (_nginx, proxy) = start_hidden_proxy(&service, connection);
-        send(&service, "DEV_1", &["order"]);
+        succeeds(&service, &format!("send DEV_1 CMD {}", if body.is_empty() { "--empty" } else { body }), "");
         for _ in 0..2 {
-            for _ in 0..16 {
-                assert_eq!(poll_at(proxy, "").body, "order", "{limit} {connection}");
-            }
+            let (delivered, refused): (Vec<_>, Vec<_>) =
+                (0..16).map(|_| poll_at(proxy, "")).partition(|response| response.status == 200);
+            assert!(delivered.iter().all(|response| response.body == body), "{limit} {connection}");
+            assert!(refused.len() <= 5 && refused.iter().all(|response| response.status >= 500));
             service.wait_until_problem("again and again to 1 device (DEV-1)");
             kill_and_restart(&mut service);
         }
@@ -276,11 +284,15 @@ fn long_properties_are_separate_only_on_request() {
 #[test]
 fn headers_that_nginx_refuses_block_no_later_message() {
     let stale_range = "Range: bytes=4-\r\nIf-Range: \"other\"\r\n";
-    for headers in ["", "Via: 1.1 proxy\r\n", stale_range] {
+    for (headers, refused_polls) in [("", 10), ("Via: 1.1 proxy\r\n", 6), (stale_range, 10)] {
         let service = start("");
         let (_nginx, proxy) = start_hidden_proxy(&service, "");
         send_with_long_property(&service);
-        assert!((0..12).any(|_| poll_at(proxy, headers).body == "after"), "{headers}");
+        assert_eq!(
+            (0..20).position(|_| poll_at(proxy, headers).body == "after"),
+            Some(refused_polls),
+            "{headers}"
+        );
         assert_eq!(dead_letters(&service, 1)[0].0, Reason::PROPERTIES_TOO_BIG);
         wait_for_device_details(&service, "DEV-1", "proxy_buffer_size");
     }
@@ -326,11 +338,15 @@ fn download_whose_headers_just_pass_nginx_can_be_resumed() {
 }
 
 #[test]
-fn check_for_a_hidden_proxy_is_repeated_before_the_limit() {
+fn direct_client_gets_its_message_during_the_check_for_a_hidden_proxy() {
     let service = start("");
     send(&service, "DEV_1", &["order"]);
-    let checks = (1..=10).filter(|_| get_next_message(&service).head.contains("x-accel-redirect"));
-    assert_eq!(Vec::from_iter(checks), [6, 7, 8]);
+    let checks = (1..=10).filter(|_| {
+        let response = get_next_message(&service);
+        assert_eq!(response.body, "order");
+        response.head.contains("x-accel-redirect")
+    });
+    assert_eq!(Vec::from_iter(checks), [6]);
 }
 
 #[test]

@@ -251,7 +251,8 @@ async fn request(
     let (name, length) = (device.name(), body.len());
     let has_password = device.config().mqtt().is_some() && device.run.scenario.has(Feature::Downloads);
     let login = if has_password { format!("Authorization: Bearer {PASSWORD}\r\n") } else { String::new() };
-    let via = if device.is_behind_proxy() { "Via: 1.1 proxy\r\n" } else { "" };
+    let has_hidden_proxy = device.run.scenario.has_hidden_proxy(device.index);
+    let via = if device.is_behind_proxy() && !has_hidden_proxy { "Via: 1.1 proxy\r\n" } else { "" };
     let head = format!(
         "{method} /v1/devices/{name}/{path} HTTP/1.1\r\nHost: gateway\r\nContent-Length: {length}\r\n{login}{via}{headers}\r\n"
     );
@@ -267,6 +268,9 @@ async fn request(
     let headers: BTreeMap<_, _> =
         headers.map(|(name, value)| (name.to_lowercase(), value.to_owned())).collect();
     assert!(!headers.contains_key("transfer-encoding"), "{head}");
+    if has_hidden_proxy && headers.contains_key("x-accel-redirect") {
+        return Err(io::Error::other("nginx dropped the response"));
+    }
     let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
     while link.input.len() < length {
         tokio::time::timeout(IDLE_TIMEOUT, link.read()).await??;
