@@ -17,43 +17,52 @@ import org.sqlite.JDBC;
  *
  * <p>An empty database is attached to the connection, so BEGIN IMMEDIATE includes it. A second connection reads that database, and
  * COMMIT then finds it locked. The database is in memory if SQLite can lock one there, and otherwise in a temporary file.
+ *
+ * <p>COMMIT first waits in the application's BusyHandler, if there is one, and the driver cannot end that wait. A file shows a waiting
+ * COMMIT to other connections, so a thread can log the misuse.
  */
 final class CommitBlocker {
     private static final String PREFIX = "mqe_blocker_";
     private static final String SUFFIX = ".db";
     /** The first tested version of SQLite in which a reader blocks a commit to memory. */
     private static final int MINOR_VERSION_MIN = 42;
+    private static final long WATCH_INTERVAL_MS = 1_000;
 
     private final JdbcStorage storage;
     /** Null if the driver has none. */
     private final DriverHooks hooks;
     private final String name;
+    private final boolean mayWaitForEver;
     /** Null if the database is in memory. */
     private File file;
     private Connection reader;
+    private Thread watcher;
 
-    private CommitBlocker(JdbcStorage storage, DriverHooks hooks, String name) {
+    private CommitBlocker(JdbcStorage storage, DriverHooks hooks, String name, boolean mayWaitForEver) {
         this.storage = storage;
         this.hooks = hooks;
         this.name = name;
+        this.mayWaitForEver = mayWaitForEver;
     }
 
     /** Returns null if the driver allows no further database. It stays attached, because DETACH aborts open queries. */
     static CommitBlocker attach(JdbcStorage storage, DriverHooks hooks) throws StorageException {
+        // A BusyHandler replaces the timeout.
+        boolean mayWaitForEver = ((Number) storage.query("PRAGMA busy_timeout").get(0)[0]).longValue() == 0;
         List<Object[]> databases = storage.query("PRAGMA database_list");
         for (Object[] database : databases) {
-            CommitBlocker earlier = new CommitBlocker(storage, hooks, (String) database[1]);
+            CommitBlocker earlier = new CommitBlocker(storage, hooks, (String) database[1], mayWaitForEver);
             String path = String.valueOf(database[2]);
             earlier.file = path.endsWith(SUFFIX) ? new File(path) : null;
-            if (earlier.name.startsWith(PREFIX) && (earlier.file == null || earlier.refreshFile())) {
+            if (earlier.name.startsWith(PREFIX) && (earlier.file == null ? !mayWaitForEver : earlier.refreshFile())) {
                 return earlier;
             }
         }
 
-        CommitBlocker blocker = new CommitBlocker(storage, hooks, PREFIX + UUID.randomUUID().toString().replace("-", ""));
+        CommitBlocker blocker = new CommitBlocker(storage, hooks, PREFIX + UUID.randomUUID().toString().replace("-", ""), mayWaitForEver);
         String version = (String) storage.query("SELECT sqlite_version()").get(0)[0];
         try {
-            if (hooks == null || Integer.parseInt(version.split("\\.")[1]) < MINOR_VERSION_MIN) {
+            if (hooks == null || mayWaitForEver || Integer.parseInt(version.split("\\.")[1]) < MINOR_VERSION_MIN) {
                 blocker.createFile(String.valueOf(databases.get(0)[2]));
             }
             if (hooks != null) {
@@ -86,6 +95,11 @@ final class CommitBlocker {
             statement.execute("BEGIN");
             statement.execute("PRAGMA user_version");
         }
+        if (mayWaitForEver) {
+            watcher = new Thread(this::watch, "mqe-commit-watch");
+            watcher.setDaemon(true);
+            watcher.start();
+        }
     }
 
     /** Returns whether a busy error can be that of a COMMIT, which keeps further readers out of the file until its transaction ends. */
@@ -102,12 +116,31 @@ final class CommitBlocker {
         }
     }
 
-    void release() throws SQLException {
+    synchronized void release() throws SQLException {
+        if (watcher != null) {
+            watcher.interrupt();
+        }
         Connection open = reader;
         reader = null;
         if (open != null) {
             open.close();
         }
+    }
+
+    private void watch() {
+        try {
+            do {
+                Thread.sleep(WATCH_INTERVAL_MS);
+            } while (!hasWaitingCommit());
+            Link.LOG.log(Level.SEVERE, "SQL COMMIT waits until the connection's BusyHandler gives up", TransactionMisuse.control(null));
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    /** Excludes {@link #release}, because this read would block the device's own commit. */
+    private synchronized boolean hasWaitingCommit() {
+        return reader != null && explainsBusyError();
     }
 
     /** Writes the first page now, because a later commit must not fail in this file after it has succeeded in the main one. */

@@ -25,13 +25,17 @@ import java.util.Collections;
 import java.util.EnumSet;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.UnaryOperator;
+import java.util.logging.Level;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.sqlite.BusyHandler;
 import org.sqlite.ProgressHandler;
 import org.sqlite.SQLiteConnection;
 import org.sqlite.SQLiteLimits;
@@ -329,6 +333,33 @@ class TransactionTest extends Fixture {
         });
         expectRecovery();
         assertThrows(SQLException.class, () -> sql("ATTACH ':memory:' AS other"));
+    }
+
+    @Test
+    void commitThatWaitsInABusyHandlerIsExplained() throws Exception {
+        device.transaction(transaction -> sql("SELECT 1"));
+        AtomicBoolean isExplained = new AtomicBoolean();
+        long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(30);
+        BusyHandler.setHandler(connection, new BusyHandler() {
+            @Override
+            protected int callback(int attempts) {
+                return isExplained.get() || System.nanoTime() - deadline > 0 ? 0 : 1;
+            }
+        });
+        Link.LOG.setFilter(entry -> {
+            isExplained.compareAndSet(false, entry.getLevel() == Level.SEVERE && entry.getMessage().contains("SQL COMMIT"));
+            return true;
+        });
+        try {
+            expectMisuse((message, transaction) -> {
+                record(message, transaction);
+                sql("COMMIT");
+            });
+        } finally {
+            Link.LOG.setFilter(null);
+        }
+        assertTrue(isExplained.get());
+        expectRecovery();
     }
 
     @ParameterizedTest
