@@ -75,7 +75,7 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 
-# HAProxy, which is in front of a pair or a sharded gateway.
+# HAProxy, which is in front of a pair or a sharded gateway. With it, set `behind_proxy: true` in `config` for devices, mqtt and http.
 proxy:
   # Version 2.6 or later, with Lua.
   image: haproxy:2.6

@@ -7,6 +7,9 @@ config:
     replication: external
   tls:
     client_ca_file: ca.crt
+  devices: {behind_proxy: true}
+  mqtt: {behind_proxy: true}
+  http: {behind_proxy: true}
   class:
     - name: pumps
       pattern: PUMP*
