@@ -7,8 +7,10 @@ import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.List;
+import java.util.Map;
 import java.util.Properties;
 import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.logging.Level;
 import org.sqlite.JDBC;
 
@@ -27,6 +29,8 @@ final class CommitBlocker {
     /** The first tested version of SQLite in which a reader blocks a commit to memory. */
     private static final int MINOR_VERSION_MIN = 42;
     private static final long WATCH_INTERVAL_MS = 1_000;
+    /** The connection to which each temporary file is attached. */
+    private static final Map<File, JdbcStorage> FILES = new ConcurrentHashMap<>();
 
     private final JdbcStorage storage;
     /** Null if the driver has none. */
@@ -72,11 +76,13 @@ final class CommitBlocker {
             storage.run("ATTACH ? AS " + blocker.name + " KEY ''", blocker.location());
             if (blocker.file != null) {
                 blocker.file.deleteOnExit();
+                deleteFilesOfClosedConnections();
+                FILES.put(blocker.file, storage);
                 blocker.refreshFile();
             }
             return blocker;
         } catch (IOException | SQLException e) {
-            blocker.deleteFile();
+            delete(blocker.file);
             if (e instanceof SQLException && StorageFailures.concernsDatabase(e)) {
                 throw new StorageException("the database failed: " + e.getMessage(), e);
             }
@@ -169,7 +175,16 @@ final class CommitBlocker {
         return file.setLastModified(System.currentTimeMillis());
     }
 
-    private void deleteFile() {
+    private static void deleteFilesOfClosedConnections() throws SQLException {
+        for (Map.Entry<File, JdbcStorage> entry : FILES.entrySet()) {
+            if (entry.getValue().isClosed()) {
+                FILES.remove(entry.getKey());
+                delete(entry.getKey());
+            }
+        }
+    }
+
+    private static void delete(File file) {
         if (file != null && !file.delete()) {
             Link.LOG.log(Level.FINE, "cannot delete {0}", file);
         }

@@ -2,6 +2,8 @@ package mqe.device;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.logging.Level;
 import org.sqlite.ProgressHandler;
 import org.sqlite.SQLiteCommitListener;
@@ -10,9 +12,9 @@ import org.sqlite.SQLiteConnection;
 /** Uses the hooks of the driver org.xerial:sqlite-jdbc to see the end of a transaction, and to interrupt every statement after it. */
 final class DriverHooks extends ProgressHandler implements SQLiteCommitListener {
     private static final int SQLITE_LIMIT_ATTACHED = 7;
+    private static final List<DriverHooks> WATCHING = new CopyOnWriteArrayList<>();
 
     private final SQLiteConnection connection;
-    private boolean isWatching;
     private boolean hasEnded;
     private boolean isInterrupting;
 
@@ -43,13 +45,13 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
     }
 
     void watch() {
-        isWatching = true;
         hasEnded = false;
+        WATCHING.add(this);
     }
 
     void unwatch() throws SQLException {
         boolean wasInterrupting = isInterrupting;
-        isWatching = false;
+        WATCHING.remove(this);
         isInterrupting = false;
         // Older drivers crash the process on a closed connection.
         if (wasInterrupting && !connection.isClosed()) {
@@ -72,11 +74,14 @@ final class DriverHooks extends ProgressHandler implements SQLiteCommitListener 
         onRollback();
     }
 
+    /** Drivers up to 3.36 report the events of all connections to the listener that was added last. */
     @Override
     public void onRollback() {
-        if (isWatching && !hasEnded) {
-            hasEnded = true;
-            interruptStatements();
+        for (DriverHooks hooks : WATCHING) {
+            if (hooks.isInCall() && !hooks.hasEnded) {
+                hooks.hasEnded = true;
+                hooks.interruptStatements();
+            }
         }
     }
 

@@ -93,6 +93,10 @@ public final class JdbcStorage implements Storage {
         return new JdbcGuard(this, connection, hooks, blocker);
     }
 
+    boolean isClosed() throws SQLException {
+        return connection.isClosed();
+    }
+
     void setGuard(JdbcGuard guard) {
         if (guard == null) {
             activeGuard.remove();

@@ -1,6 +1,7 @@
 package mqe.device;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -336,6 +337,37 @@ class TransactionTest extends Fixture {
     }
 
     @Test
+    void eventThatAnOldDriverMisdirectsReachesItsOwnConnection() throws Exception {
+        try (Connection other = DriverManager.getConnection("jdbc:sqlite::memory:")) {
+            DriverHooks first = DriverHooks.install(connection);
+            DriverHooks last = DriverHooks.install(other);
+            first.watch();
+            last.watch();
+            synchronized (connection.unwrap(SQLiteConnection.class).getDatabase()) {
+                last.onCommit();
+            }
+            first.unwatch();
+            last.unwatch();
+            assertTrue(first.hasEnded());
+            assertFalse(last.hasEnded());
+        }
+    }
+
+    @Test
+    void temporaryFilesOfClosedConnectionsDoNotAccumulate() throws Exception {
+        File[] files = new File[2];
+        for (int i = 0; i < files.length; i++) {
+            openDatabase("till.db");
+            storage.query("PRAGMA busy_timeout = 0");
+            device.transaction(transaction -> sql("SELECT 1"));
+            List<Object[]> databases = storage.query("PRAGMA database_list");
+            files[i] = new File((String) databases.get(databases.size() - 1)[2]);
+        }
+        assertFalse(files[0].exists());
+        assertTrue(files[1].exists());
+    }
+
+    @Test
     void commitThatWaitsInABusyHandlerIsExplained() throws Exception {
         device.transaction(transaction -> sql("SELECT 1"));
         AtomicBoolean isExplained = new AtomicBoolean();
@@ -668,6 +700,8 @@ class TransactionTest extends Fixture {
             switch (method.getName()) {
                 case "isWrapperFor":
                     return false;
+                case "isClosed":
+                    return connection.isClosed();
                 case "getAutoCommit":
                     return connection.getAutoCommit();
                 case "setAutoCommit":
