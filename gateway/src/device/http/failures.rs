@@ -1,8 +1,5 @@
 //! Decides what shows that an HTTP device has failed on a message (http.md#failed-deliveries).
 
-use std::sync::Arc;
-
-use axum::body::HttpBody;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use mq_wire::Reason;
@@ -16,8 +13,7 @@ use super::range::BodyRequest;
 use super::redeliveries::{HEADER_TRIALS, History};
 use super::routes::Device;
 use super::session::unavailable;
-use crate::clock;
-use crate::core::{Command, Lane, RefusedAction, SessionCommand};
+use crate::core::{RefusedAction, SessionCommand};
 use crate::device::core_connection::Refusal;
 use crate::device::{BLOCKING_DELIVERIES, DeviceServer};
 
@@ -52,22 +48,17 @@ pub(super) struct SentRedelivery {
     length: u32,
     tag: String,
     can_count: bool,
-    /// Whether a peer that reads it can read the message's headers.
-    tests_headers: bool,
     trial: Option<Trial>,
 }
 
 impl SentRedelivery {
     /// Records that the peer has read the response, and returns whether that counts unless the message is settled.
     pub(super) fn on_read(&self, server: &DeviceServer) -> bool {
-        let redeliveries = &server.traffic.redeliveries;
-        let now = clock::instant();
-        if let Some(trial) = self.trial.filter(|trial| trial.is_under_way(now)) {
-            redeliveries.update(&self.device, self.uid, |history| history.proxy_check.on_left(trial, now));
+        if self.trial.as_ref().is_some_and(|trial| !trial.shows_client()) {
             return false;
         }
-        let has_hidden_proxy = redeliveries.update(&self.device, self.uid, |history| {
-            history.was_read |= self.tests_headers;
+        let has_hidden_proxy = server.traffic.redeliveries.update(&self.device, self.uid, |history| {
+            history.was_read = true;
             history.proxy_check.has_found_proxy()
         });
         self.can_count && !server.distrusts_connection(has_hidden_proxy == Some(true))
@@ -99,11 +90,17 @@ impl<'a> Attempt<'a> {
         let server = &device.sessions.server;
         let name = device.id.name();
         let redeliveries = &server.traffic.redeliveries;
-        if head.resent && redeliveries.update(&name, head.uid, History::add_redelivery).is_none() {
-            let core = server.core.connection();
-            let failures_left =
-                core.query(move |core| core.failures_left(&name)).await.map_err(|_| unavailable())?;
-            redeliveries.begin(name, head.uid, failures_left);
+        match head.resent.then(|| redeliveries.update(&name, head.uid, History::add_redelivery)) {
+            Some(None) => {
+                let core = server.core.connection();
+                let failures_left =
+                    core.query(move |core| core.failures_left(&name)).await.map_err(|_| unavailable())?;
+                redeliveries.begin(name, head.uid, failures_left);
+            }
+            Some(Some(has_found_proxy)) if server.distrusts_connection(has_found_proxy) => {
+                device.notify(SessionCommand::ClearFailures { device: name }).await;
+            }
+            _ => {}
         }
         Ok(Self {
             device,
@@ -183,16 +180,13 @@ impl<'a> Attempt<'a> {
                 .await;
         }
 
-        let may_hide_proxy = !self.is_proxied && self.evidence == Evidence::Connection;
+        let may_hide_proxy = !self.device.is_proxied && !self.device.reports_failures;
         let trial = self.history(|history| may_hide_proxy.then(|| history.begin_proxy_trial())?).flatten();
-        if let Some(trial) = trial {
-            // A trial needs a body to delay, and headers that nginx does not refuse before it has seen the redirect.
-            let has_large_buffer = was_read && proxies::exceeds_default_buffer(response.headers());
-            if response.body().is_end_stream() || !(has_large_buffer || proxies::fits(response.headers())) {
+        if let Some(trial) = &trial {
+            if !Trial::can_use(&response) {
                 response = trial_refusal();
             }
-            let server = Arc::clone(&self.device.sessions.server);
-            response = trial.apply(response, on_waited(server, self.device.id.name(), self.head.uid, trial));
+            response = trial.clone().apply(response).await;
         }
         Ok(self.send(response, length, trial))
     }
@@ -200,9 +194,8 @@ impl<'a> Attempt<'a> {
     /// Adds what the connection must remember of a response, if it matters whether the peer reads it.
     fn send(&self, response: Response, length: u32, trial: Option<Trial>) -> Verdict {
         let can_count = self.evidence == Evidence::Connection && !response.status().is_server_error();
-        let tests_headers = can_count || !proxies::fits(response.headers());
         // Do not count the first delivery, because that would cost a write for every message.
-        if !self.head.resent || !tests_headers && trial.is_none() {
+        if !self.head.resent || !can_count && proxies::fits(response.headers()) {
             return Verdict::Send(response, None);
         }
         let tag = response.headers().get(header::ETAG).and_then(|tag| tag.to_str().ok()).unwrap_or_default();
@@ -212,7 +205,6 @@ impl<'a> Attempt<'a> {
             length,
             tag: tag.trim_matches('"').to_owned(),
             can_count,
-            tests_headers,
             trial,
         };
         Verdict::Send(response, Some(sent))
@@ -249,17 +241,6 @@ fn is_proxied(device: &Device, uid: Uid) -> bool {
     device.is_proxied
         || redeliveries.update(&device.id.name(), uid, |history| history.proxy_check.has_found_proxy())
             == Some(true)
-}
-
-/// Records that the peer has waited for a trial's body. If that shows a proxy, the inferred failures are taken back.
-async fn on_waited(server: Arc<DeviceServer>, device: DeviceName, uid: Uid, trial: Trial) {
-    let redeliveries = &server.traffic.redeliveries;
-    let has_found_proxy = redeliveries.update(&device, uid, |history| history.proxy_check.on_waited(trial));
-    if server.distrusts_connection(has_found_proxy == Some(true)) {
-        let clear = Command::Session(SessionCommand::ClearFailures { device });
-        // Ignore the error: after a restart, the check is repeated before the limit.
-        let _ = server.core.connection().send(Lane::Control, clear).await;
-    }
 }
 
 /// Returns the response of a trial for which the message is unsuitable.

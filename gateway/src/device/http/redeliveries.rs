@@ -7,7 +7,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use mqe::{DeviceName, Uid};
 
 use super::proxy_check::{ProxyCheck, Trial};
-use crate::clock;
 
 /// The first redelivery that checks for a hidden proxy, unless the delivery limit is nearer.
 const PROXY_CHECK_REDELIVERY: u8 = 5;
@@ -72,8 +71,10 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn add_redelivery(&mut self) {
+    /// Returns whether the previous delivery has shown a hidden proxy.
+    pub(super) fn add_redelivery(&mut self) -> bool {
         self.count = self.count.saturating_add(1);
+        self.proxy_check.end_trial()
     }
 
     /// Returns the trial with which this redelivery must check for a hidden proxy, if any.
@@ -81,7 +82,7 @@ impl History {
         if self.count < self.first_proxy_trial {
             return None;
         }
-        self.proxy_check.begin_trial(clock::instant())
+        self.proxy_check.begin_trial()
     }
 
     /// Returns whether the proxy gets a further chance to read the message's long headers.

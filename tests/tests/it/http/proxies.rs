@@ -212,11 +212,40 @@ fn nginx_that_does_not_show_itself_makes_no_dead_letter() {
             let (delivered, refused): (Vec<_>, Vec<_>) =
                 (0..16).map(|_| poll_at(proxy, "")).partition(|response| response.status == 200);
             assert!(delivered.iter().all(|response| response.body == body), "{limit} {connection}");
-            assert!(refused.len() <= 5 && refused.iter().all(|response| response.status >= 500));
+            assert!(refused.len() <= 3 && refused.iter().all(|response| response.status >= 500));
             service.wait_until_problem("again and again to 1 device (DEV-1)");
             kill_and_restart(&mut service);
         }
     }
+}
+
+#[suite::tools]
+#[test]
+fn link_that_breaks_at_the_head_makes_no_dead_letter_behind_a_hidden_nginx() {
+    for length in [1, 2_000] {
+        let service = start("[devices]\ndeliveries_max = 3\n");
+        let (_nginx, proxy) = start_hidden_proxy(&service, "close");
+        succeeds(&service, &format!("send DEV_1 CMD order --property note={}", "x".repeat(length)), "");
+        for _ in 0..16 {
+            let mut stream = TcpStream::connect(proxy).unwrap();
+            stream.write_all(b"GET /mqe/v1/devices/DEV-1/messages/next HTTP/1.0\r\n\r\n").unwrap();
+            stream.read_exact(&mut [0]).unwrap();
+        }
+        assert_eq!(call(&service, "GET messages/next", &[VIA], "").body, "order", "{length}");
+    }
+}
+
+#[test]
+fn direct_client_that_leaves_one_trial_early_still_meets_the_limit() {
+    let service = start("");
+    send(&service, "DEV_1", &["poison", "after"]);
+    for _ in 0..5 {
+        get_next_message(&service);
+    }
+    let mut stream = begin_request(&service, "GET messages/next", &[], "");
+    read_through(&mut stream, b"\r\n\r\n");
+    drop(stream);
+    assert!((0..30).any(|_| call(&service, "GET messages/next?wait=30", &[], "").body == "after"));
 }
 
 #[test]
@@ -288,11 +317,8 @@ fn headers_that_nginx_refuses_block_no_later_message() {
         let service = start("");
         let (_nginx, proxy) = start_hidden_proxy(&service, "");
         send_with_long_property(&service);
-        assert_eq!(
-            (0..20).position(|_| poll_at(proxy, headers).body == "after"),
-            Some(refused_polls),
-            "{headers}"
-        );
+        let refused = (0..20).take_while(|_| poll_at(proxy, headers).body != "after").count();
+        assert_eq!(refused, refused_polls, "{headers}");
         assert_eq!(dead_letters(&service, 1)[0].0, Reason::PROPERTIES_TOO_BIG);
         wait_for_device_details(&service, "DEV-1", "proxy_buffer_size");
     }
