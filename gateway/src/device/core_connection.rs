@@ -148,6 +148,8 @@ pub(super) struct CoreConnection<'a> {
     /// The longest payload that the device may put.
     pub(super) put_bytes_max: u32,
     pub(super) payload_form: PayloadForm,
+    /// Whether the device's class allows compression.
+    pub(super) compresses: bool,
     /// Memory permits for bodies that have been read but not yet written to the socket.
     pub(super) permits: Vec<MemoryPermit>,
     /// The messages to check first, which arrive with a resumed MQTT session to save a round trip.
@@ -175,6 +177,7 @@ impl<'a> CoreConnection<'a> {
             flow,
             put_bytes_max,
             payload_form: PayloadForm::Converted,
+            compresses: TransferRules::DEFAULT.compress,
             permits,
             first_candidates,
             disconnect_guard,
@@ -184,6 +187,7 @@ impl<'a> CoreConnection<'a> {
     pub(super) fn set_rules(&mut self, rules: TransferRules) {
         self.put_bytes_max = rules.put_bytes_max;
         self.payload_form = PayloadForm::of_class(rules.convert_text);
+        self.compresses = rules.compress;
         self.flow.set_class_rate(rules.bytes_per_second_max);
     }
 

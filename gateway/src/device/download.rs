@@ -144,6 +144,30 @@ impl DownloadLink {
         Ok(Opened { envelope, message, download })
     }
 
+    /// Reads short messages whose delivery is durable. This waits for memory, so the caller must hold no permit.
+    pub(super) async fn read_whole(
+        &self,
+        sources: Vec<DownloadSource>,
+    ) -> Result<(Vec<DeviceMessage>, Option<MemoryPermit>), DownloadError> {
+        let permit = self.bodies.acquire(sources.iter().map(|source| source.bytes as usize).sum()).await;
+        let mut messages = Vec::with_capacity(sources.len());
+        for DownloadSource { head, body, .. } in sources {
+            let read = async {
+                let record = core::read(body).await?;
+                anyhow::Ok(DeviceMessage::from_envelope(&record.envelope, record.body)?)
+            };
+            match read.await {
+                Ok(message) => messages.push(message),
+                // The damaged message is reported when it is the first.
+                Err(_) if !messages.is_empty() => break,
+                Err(error) => {
+                    return Err(report_damaged(&self.core, head.uid, error.to_string()).await.into());
+                }
+            }
+        }
+        Ok((messages, permit))
+    }
+
     /// Adds a problem to `status` if the payload of a first delivery should have been converted.
     pub(super) async fn report_unconverted_text(
         &self,

@@ -3,13 +3,17 @@
 //! `routes` turns requests into calls to a device's `session`, a task that all of the device's requests
 //! share.
 
+mod batch;
+mod exchange;
 mod failures;
 mod headers;
+mod items;
 mod messages;
 mod origin;
 mod problem;
 mod proxies;
 mod proxy_check;
+mod puts;
 mod range;
 mod redeliveries;
 mod routes;

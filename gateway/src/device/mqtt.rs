@@ -57,9 +57,6 @@ use topics::TopicMapper;
 use websocket::WebSocketError;
 use wire::PacketStream;
 
-/// The maximum number of messages in flight to a 3.1.1 client, which cannot state its own limit.
-const WINDOW_311: u32 = 16;
-
 /// A bound on the time from a connection's opening to its login, in handshake timeouts. The proxy's header, TLS, CONNECT
 /// and a takeover each have a timeout of their own.
 const LOGIN_TIMEOUTS_MAX: u32 = 4;
@@ -296,8 +293,8 @@ async fn accept<'a>(
     join.clean = connect.clean_start || connect.client_id.is_empty();
     join.expiry_s = connect.session_expiry_interval_secs;
     join.mqtt_level = wire.level();
-    let window =
-        if wire.is_v5() { connect.receive_max.map_or(u16::MAX, NonZeroU16::get).into() } else { WINDOW_311 };
+    // The core applies the limit of a 3.1.1 client's class.
+    let window = u32::from(connect.receive_max.map_or(u16::MAX, NonZeroU16::get));
     join.window = window.min(server.limits.window_messages_max);
     let mut will_fault = None;
     if let Some(will) = connect.last_will.take() {

@@ -9,10 +9,12 @@ use sha2::{Digest, Sha256};
 use crate::settings::{Config, section_values};
 
 /// The keys that version 0.1.14 lacks, with the values at which a node behaves as that version does.
-const NEWER_DEFAULTS: [(&str, &str); 7] = [
+const NEWER_DEFAULTS: [(&str, &str); 9] = [
     ("behind_proxy", "false"),
+    ("compress", "true"),
     ("convert_text", "true"),
     ("count_proxied_deliveries", "false"),
+    ("mqtt3_window", "16"),
     ("on_leave", "keep"),
     ("resend_on_reset", "false"),
     ("segment_wait_seconds_max", "600"),

@@ -195,6 +195,8 @@ section! {
         sender_property: bool = false;
         /// Whether MQTT and HTTP devices get text in UTF-8. If not, they get the original bytes.
         convert_text: bool = true;
+        /// Whether the batches of HTTP devices are compressed, if the device agrees.
+        compress: bool = true;
         /// Maximum size of the data of one message to or from a device, in bytes.
         message_bytes_max: u32 = MESSAGE_BYTES_DEFAULT, in 1024..=mqe::frame::download::PAYLOAD_BYTES_MAX;
         /// Size above which an MQTT device is sent a notice, and fetches the message over HTTP.
@@ -245,6 +247,8 @@ section! {
         resume_wait_ms: u32 = 0, in 0..=60_000;
         /// Whether an unacknowledged QoS 1 message is sent again after it has expired.
         repeat_expired: bool = true;
+        /// Maximum number of unacknowledged messages for an MQTT 3.1.1 client, which cannot state its own limit.
+        mqtt3_window: u32 = 16, in 1..=10_000;
         /// Maximum number of messages that an MQTT client is sent at a time, at any QoS; 0 means no limit.
         burst_messages_max: u32 = 0, in 0..=10_000;
         /// Milliseconds between two bursts, if burst_messages_max is set.

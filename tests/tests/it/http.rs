@@ -1,5 +1,6 @@
 //! HTTP devices: receiving, settling and putting messages, recovery after a crash, and error responses.
 
+mod batches;
 mod polls;
 mod proxies;
 mod repeats;
@@ -282,7 +283,7 @@ fn all_openapi_operations_are_served() {
     let mut service = start("[devices]\nrequire_token = true\n");
     let file: Value = serde_json::from_str(&call(&service, "GET /v1/openapi.json", &[], "").body).unwrap();
     let paths = file["paths"].as_object().unwrap();
-    assert_eq!(paths.len(), 11);
+    assert_eq!(paths.len(), 12);
     for (index, (path, operations)) in paths.iter().enumerate() {
         if index == paths.len() / 2 {
             // This resets the limit on failed logins.

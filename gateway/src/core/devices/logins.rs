@@ -59,6 +59,9 @@ impl Devices {
                     return;
                 }
                 let rules = &placement.rules(&device, stores).topics;
+                if join.mqtt_level < 5 {
+                    join.window = join.window.min(rules.mqtt3_window);
+                }
                 join.window = rules.burst.map_or(join.window, |burst| join.window.min(burst.messages));
                 join.drops_expired = !rules.repeat_expired;
             }

@@ -17,8 +17,8 @@ pub(super) fn problems(stores: &Stores) -> impl Iterator<Item = String> {
     });
     let blocked = name_devices(stores, stores.area.blocked_devices()).map(|(devices, first)| {
         format!(
-            "a message is sent again and again to {devices} without being settled, and later ones wait; a proxy hides \
-             whether the program or the link fails; see `mqe-gateway devices show {first}`"
+            "a message is sent again and again to {devices} without being settled, and later ones wait; its program \
+             or its link may be failing; see `mqe-gateway devices show {first}`"
         )
     });
     stopped.into_iter().chain(blocked)

@@ -44,11 +44,16 @@ pub(crate) struct TransferRules {
     /// The rate of each device, or 0 for that of `[limits]`.
     pub(crate) bytes_per_second_max: u64,
     pub(crate) convert_text: bool,
+    pub(crate) compress: bool,
 }
 
 impl TransferRules {
-    pub(crate) const DEFAULT: Self =
-        Self { put_bytes_max: FRAME_BYTES_MAX as u32, bytes_per_second_max: 0, convert_text: true };
+    pub(crate) const DEFAULT: Self = Self {
+        put_bytes_max: FRAME_BYTES_MAX as u32,
+        bytes_per_second_max: 0,
+        convert_text: true,
+        compress: true,
+    };
 
     fn from_settings(devices: &Devices) -> Self {
         let put_bytes_max = match devices.message_bytes_max {
@@ -60,6 +65,7 @@ impl TransferRules {
             put_bytes_max,
             bytes_per_second_max: devices.bytes_per_second_max,
             convert_text: devices.convert_text,
+            compress: devices.compress,
         }
     }
 }
@@ -75,6 +81,7 @@ pub(crate) struct TopicRules {
     pub(crate) subscribe_wait: Duration,
     pub(crate) resume_wait: Duration,
     pub(crate) repeat_expired: bool,
+    pub(crate) mqtt3_window: u32,
     pub(crate) burst: Option<BurstLimit>,
     pub(crate) tls_record_bytes_max: usize,
     pub(crate) topic_properties: bool,
@@ -101,6 +108,7 @@ impl TopicRules {
             subscribe_wait: Duration::from_millis(devices.subscribe_wait_ms.into()),
             resume_wait: Duration::from_millis(devices.resume_wait_ms.into()),
             repeat_expired: devices.repeat_expired,
+            mqtt3_window: devices.mqtt3_window,
             burst: (devices.burst_messages_max > 0).then(|| BurstLimit {
                 messages: devices.burst_messages_max,
                 pause: Duration::from_millis(devices.burst_pause_ms.into()),

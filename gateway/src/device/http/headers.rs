@@ -1,4 +1,4 @@
-//! Parses the standard headers `Content-Type`, `Content-Encoding` and `If-Match` (RFC 9110), `Prefer` (RFC 7240), and those of W3C Trace Context.
+//! Parses the standard headers `Content-Type`, `Content-Encoding`, `Accept-Encoding` and `If-Match` (RFC 9110), `Prefer` (RFC 7240), and those of W3C Trace Context.
 
 use axum::http::{HeaderMap, HeaderName, header};
 
@@ -55,6 +55,15 @@ pub(super) fn content_encoding(headers: &HeaderMap) -> Option<String> {
     let codings =
         list(headers, header::CONTENT_ENCODING).filter(|name| !name.eq_ignore_ascii_case("identity"));
     Some(Vec::from_iter(codings).join(", ")).filter(|text| !text.is_empty())
+}
+
+pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
+    list(headers, header::ACCEPT_ENCODING).any(|element| {
+        let mut parts = split_unquoted(element, ';');
+        let is_refused =
+            |parameter: &str| parameter.strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0));
+        parts.next().is_some_and(|coding| coding.eq_ignore_ascii_case("gzip")) && !parts.any(is_refused)
+    })
 }
 
 /// Returns whether a request has a preference without a value.

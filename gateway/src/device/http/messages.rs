@@ -83,15 +83,18 @@ pub(super) async fn next(
             unsettled: unsettled.take(),
             overtaken,
             has_range: !request.is_plain(),
+            batch: None,
         };
-        let Reply::Message(delivery) = device.call(Call::Next(poll)).await? else {
+        let Reply::Messages(mut deliveries) = device.call(Call::Next(poll)).await? else {
+            return Err(unavailable().into());
+        };
+        let Some(Delivery { packet, source, whole, .. }) = deliveries.pop() else {
             return if request.needs_message() {
                 Err(other_body())
             } else {
                 Ok(StatusCode::NO_CONTENT.into_response())
             };
         };
-        let Delivery { packet, source, whole } = *delivery;
         let head = source.head;
         let attempt = Attempt::begin(&device, head).await?;
         // An overtaking poll never names a kept body.
@@ -303,7 +306,7 @@ impl<'a> Streamer<'a> {
 }
 
 /// Data that holds its memory permits until it has been written.
-struct DataWithPermits<P>(Bytes, P);
+pub(super) struct DataWithPermits<P>(pub(super) Bytes, pub(super) P);
 
 impl<P> AsRef<[u8]> for DataWithPermits<P> {
     fn as_ref(&self) -> &[u8] {
@@ -363,12 +366,20 @@ fn whole_response(
     payload: DevicePayload,
     permits: Vec<MemoryPermit>,
 ) -> Response {
-    let metadata = Metadata::describe(message, head, payload.is_text);
     let is_resumable = payload.data.len() > RESUMABLE_BYTES;
     let tag =
         if is_resumable { entity_tag(packet, Sha256::digest(&payload.data)) } else { packet.to_string() };
-    let headers = message_headers(message.queue, metadata, &tag);
+    let headers = whole_headers(&tag, head, message, &payload);
     (headers, Body::from(Bytes::from_owner(DataWithPermits(payload.data, permits)))).into_response()
+}
+
+pub(super) fn whole_headers(
+    tag: &str,
+    head: &MessageHead,
+    message: &DeviceMessage,
+    payload: &DevicePayload,
+) -> HeaderMap {
+    message_headers(message.queue, Metadata::describe(message, head, payload.is_text), tag)
 }
 
 fn message_headers(queue: QName, metadata: Metadata<&'static str>, tag: &str) -> HeaderMap {

@@ -1,6 +1,6 @@
 //! The error responses of the HTTP listener for devices.
 
-use axum::Json;
+use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -39,6 +39,25 @@ impl Problem {
 
     pub(super) fn malformed(text: impl ToString) -> Self {
         Self::new(StatusCode::BAD_REQUEST, text.to_string())
+    }
+
+    pub(super) fn into_parts(self) -> (StatusCode, HeaderMap, String) {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        if self.retry_after_ms > 0 {
+            headers.insert(header::RETRY_AFTER, self.retry_after_ms.div_ceil(1_000).into());
+        }
+        if self.status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        let mut body = json!({ "error": self.text });
+        if let Some(reason) = self.reason {
+            body["reason"] = reason.0.into();
+        }
+        if let Some(cause) = self.cause {
+            body["cause"] = cause.into();
+        }
+        (self.status, headers, body.to_string())
     }
 }
 
@@ -79,20 +98,7 @@ impl From<QueryRejection> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let mut headers = HeaderMap::new();
-        if self.retry_after_ms > 0 {
-            headers.insert(header::RETRY_AFTER, self.retry_after_ms.div_ceil(1_000).into());
-        }
-        if self.status == StatusCode::UNAUTHORIZED {
-            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        let mut body = json!({ "error": self.text });
-        if let Some(reason) = self.reason {
-            body["reason"] = reason.0.into();
-        }
-        if let Some(cause) = self.cause {
-            body["cause"] = cause.into();
-        }
-        (self.status, headers, Json(body)).into_response()
+        let (status, headers, body) = self.into_parts();
+        (status, headers, Body::from(body)).into_response()
     }
 }

@@ -1,6 +1,5 @@
 //! The routes of the HTTP listener for devices, as `device-openapi.json` describes them.
 
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,45 +13,40 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use bytes::Bytes;
-use mq_wire::{CorrelId, Reason};
-use mqe::area::{LoginClientInfo, Repeat};
-use mqe::frame::{self, ErrorCode, PutOutcome};
-use mqe::{DeviceId, DeviceName, Incarnation, Sequence, Uid};
+use mq_wire::Reason;
+use mqe::area::{LoginClientInfo, SessionAction};
+use mqe::frame::{self, ErrorCode};
+use mqe::{DeviceId, Incarnation, Uid};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_util::task::TaskTracker;
 
 use super::failures::{self, Evidence};
-use super::headers::{MediaType, TRACE_CONTEXT, content_encoding, if_match, prefers, trace_context};
+use super::headers::{if_match, prefers};
 use super::problem::Problem;
 use super::session::{Call, Reply, Sessions, unavailable};
-use super::{Connection, messages, origin, proxies};
-use crate::clock;
+use super::{Connection, exchange, messages, origin, proxies, puts};
 use crate::core::{Command, Lane, RefusedAction, SessionCommand};
 use crate::device::DeviceServer;
 use crate::device::core_connection::Refusal;
 use crate::device::download::DownloadLink;
-use crate::device::metadata::{self, Metadata};
 use crate::device::mqtt;
 use crate::net::{BodyError, MemoryReservation, SenderKind};
-use crate::settings::QueueAddress;
 
 const OPENAPI: &str = include_str!("../../../device-openapi.json");
 
 /// The header that tells the gateway's responses from a proxy's own.
 const GATEWAY_MARK: (&str, &str) = ("mq-gateway", "1");
+/// The header by which the libraries' probe finds that the gateway has `/exchange`.
+const BATCHES_MARK: (&str, &str) = ("mq-batches", "1");
 /// The number of characters that are kept of a stopped library's evidence.
 const EVIDENCE_CHARACTERS_MAX: usize = 200;
 /// The preference of a device that reports each message on which it has failed or crashed.
 const REPORTED_FAILURES: &str = "mq-reported-failures";
 /// The maximum number of headers in a request.
 const HEADERS_MAX: usize = 32;
-/// The message property with a put's `Content-Encoding`.
-const CONTENT_ENCODING: &str = "_http_content_encoding";
 /// The maximum time that a reject request waits for the dead-letter queue.
 const REJECT_TIME_MAX: Duration = Duration::from_secs(30);
-/// The retry delay for a put from a disabled or unknown device.
-const LOCKED_OUT_RETRY_MS: u32 = 60_000;
 
 pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker) -> Router {
     let sessions = Arc::new(Sessions::new(server, tracker));
@@ -68,11 +62,15 @@ pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker)
         .route("/v1/devices/{device}/messages/{uid}/failed", post(count_failure))
         .route("/v1/devices/{device}/messages/{uid}/reject", post(reject))
         .route("/v1/devices/{device}/messages/{uid}/release", post(release))
-        .route("/v1/devices/{device}/queues/{*queue}", post(put))
-        .route("/v1/devices/{device}/results/{message_id}", post(report_result))
+        .route("/v1/devices/{device}/queues/{*queue}", post(puts::put))
+        .route("/v1/devices/{device}/results/{message_id}", post(puts::report_result))
+        .route("/v1/devices/{device}/exchange", post(exchange::exchange))
         .route("/v1/devices/{device}/incarnations", post(reserve))
         .route("/v1/devices/{device}/stopped", post(report_stop).delete(report_continuation))
-        .route("/v1/openapi.json", get(async || ([(header::CONTENT_TYPE, "application/json")], OPENAPI)))
+        .route(
+            "/v1/openapi.json",
+            get(async || ([("content-type", "application/json"), BATCHES_MARK], OPENAPI)),
+        )
         .method_not_allowed_fallback(move || async move { wrong_method() })
         .fallback(upgrade)
         .layer(middleware::from_fn_with_state(Arc::clone(&sessions), check_headers))
@@ -129,7 +127,9 @@ pub(super) struct Device {
     pub(super) uid_or_queue: String,
     /// Keeps the session open for the whole request.
     pub(super) link: DownloadLink,
-    put_bytes_max: u32,
+    pub(super) put_bytes_max: u32,
+    /// Whether its class allows compressed batches.
+    pub(super) compresses: bool,
     pub(super) is_proxied: bool,
     pub(super) reports_failures: bool,
 }
@@ -157,7 +157,8 @@ impl FromRequestParts<Arc<Sessions>> for Device {
         let connection = parts.extensions.get::<Connection>().ok_or_else(unavailable)?;
         let caller = connection.origin.caller(id)?;
         // Authenticate before any of the body is read.
-        let Reply::LoggedIn { link, put_bytes_max } = sessions.call(id, &token, caller, Call::LogIn).await?
+        let Reply::LoggedIn { link, put_bytes_max, compresses } =
+            sessions.call(id, &token, caller, Call::LogIn).await?
         else {
             return Err(unavailable().into());
         };
@@ -172,6 +173,7 @@ impl FromRequestParts<Arc<Sessions>> for Device {
             uid_or_queue: target.uid,
             link: *link,
             put_bytes_max,
+            compresses,
             is_proxied,
             reports_failures: prefers(&parts.headers, REPORTED_FAILURES),
         })
@@ -184,13 +186,31 @@ impl Device {
     }
 
     pub(super) async fn reject(&self, uid: Uid, reason: Reason) -> Result<(), Problem> {
-        let rejected =
-            self.call(Call::Settle { uid, packet: None, refusal: Some(frame::Refusal::Rejected(reason)) });
+        let rejected = self.call(Call::Reject(uid, reason));
         let refusal =
             Refusal::new(ErrorCode::LATER, 1_000, "the dead-letter queue has not taken the message yet");
         tokio::time::timeout(REJECT_TIME_MAX, rejected).await.map_err(|_| refusal)??;
         self.sessions.server.traffic.redeliveries.end(&self.id.name(), uid);
         Ok(())
+    }
+
+    pub(super) async fn reserve(&self) -> Result<Incarnation, Refusal> {
+        let Reply::Reserved(incarnation) = self.call(Call::Reserve).await? else { return Err(unavailable()) };
+        Ok(incarnation)
+    }
+
+    /// Reads a body within the memory budget.
+    pub(super) async fn read_body(
+        &self,
+        body: Body,
+        limit: u32,
+    ) -> Result<(Bytes, Option<MemoryReservation>), Problem> {
+        let upload = self.sessions.server.incoming.upload(SenderKind::Device);
+        upload.read_body(body, limit as usize).await.map_err(|error| match error {
+            BodyError::TooLong(_) => Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
+            BodyError::BrokenOff => Problem::new(StatusCode::REQUEST_TIMEOUT, error.to_string()),
+            BodyError::Upload(error) => Refusal::from(error).into(),
+        })
     }
 
     /// Records a refusal for `devices show`.
@@ -224,7 +244,7 @@ impl Device {
         refusal: Option<frame::Refusal>,
     ) -> Result<StatusCode, Problem> {
         let uid = messages::parse_uid(&self.uid_or_queue)?;
-        self.call(Call::Settle { uid, packet, refusal }).await?;
+        self.call(Call::Apply(vec![SessionAction::Settle { uid, packet, refusal }])).await?;
         self.sessions.server.traffic.redeliveries.end(&self.id.name(), uid);
         Ok(StatusCode::NO_CONTENT)
     }
@@ -259,7 +279,7 @@ async fn count_failure(device: Device) -> Result<StatusCode, Problem> {
 }
 
 async fn report_stop(device: Device, body: Body) -> Result<StatusCode, Problem> {
-    let (data, _charge) = read_body(&device, body).await?;
+    let (data, _charge) = device.read_body(body, device.put_bytes_max).await?;
     device
         .set_stopped(Some(String::from_utf8_lossy(&data).chars().take(EVIDENCE_CHARACTERS_MAX).collect()))
         .await
@@ -287,172 +307,10 @@ async fn release(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Handles a result. It is a put without a number, because a repeat changes nothing.
-async fn report_result(device: Device, body: Body) -> Result<StatusCode, Problem> {
-    let (data, _charge) = read_body(&device, body).await?;
-    let put = metadata::result_put(&device.uid_or_queue, &data).map_err(Problem::malformed)?;
-    let Reply::Put(outcome, _) = device.call(Call::Put(Box::new(put), None)).await? else {
-        return Err(unavailable().into());
-    };
-    let (status, text) = match outcome {
-        PutOutcome::Taken => return Ok(StatusCode::NO_CONTENT),
-        PutOutcome::Busy(ms) => {
-            return Err(Refusal::new(ErrorCode::LATER, ms, "the result cannot be stored now").into());
-        }
-        PutOutcome::Refused(Reason::FEEDBACK_ERROR) => {
-            (StatusCode::CONFLICT, "the device has already reported the message as applied")
-        }
-        PutOutcome::Refused(_) => (
-            StatusCode::NOT_FOUND,
-            "the device has not received a message with this MsgId and mqe_result, or its record is gone",
-        ),
-    };
-    Err(Problem::new(status, text))
-}
-
 async fn reserve(device: Device) -> Result<Response, Problem> {
-    let Reply::Reserved(Incarnation(number)) = device.call(Call::Reserve).await? else {
-        return Err(unavailable().into());
-    };
+    let Incarnation(number) = device.reserve().await?;
     Ok((StatusCode::CREATED, [("mq-incarnation", number)], Json(json!({ "incarnation": number })))
         .into_response())
-}
-
-/// Handles a put. A temporarily refused device gets 503, because 403 and 409 mean that the put must not be
-/// retried.
-async fn put(device: Result<Device, Problem>, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
-    let outcome = async { try_put(device?, headers, body).await };
-    outcome.await.map_err(|problem| {
-        if !problem.is_about_device {
-            return problem;
-        }
-        let retry_after_ms =
-            if problem.status == StatusCode::FORBIDDEN { LOCKED_OUT_RETRY_MS } else { 1_000 };
-        Problem { status: StatusCode::SERVICE_UNAVAILABLE, retry_after_ms, ..problem }
-    })
-}
-
-async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
-    let (call, _charge) = match read_put(&device, &headers, body).await {
-        Ok(read) => read,
-        Err(problem) => {
-            tracing::info!(device = %device.id, why = problem.text, "a put was refused");
-            device.record_refusal(RefusedAction::Put, problem.text.clone()).await;
-            return Err(problem);
-        }
-    };
-    let Reply::Put(outcome, repeat) = device.call(call).await? else { return Err(unavailable().into()) };
-    let status = match outcome {
-        PutOutcome::Taken => Ok(StatusCode::CREATED),
-        PutOutcome::Refused(reason) => {
-            let is_forbidden = reason == Reason::NOT_AUTHORIZED;
-            let status = if is_forbidden { StatusCode::FORBIDDEN } else { StatusCode::UNPROCESSABLE_ENTITY };
-            Err(Problem {
-                reason: Some(reason),
-                ..Problem::new(status, format!("the put was refused: {reason}"))
-            })
-        }
-        PutOutcome::Busy(ms) => {
-            // With `put_wait`, the gateway may already have the message.
-            let text = "the queue is full or not accepting messages, or the put is still pending; repeat the request";
-            return Err(Refusal::new(ErrorCode::LATER, ms, text).into());
-        }
-    };
-    let mark = |repeat| [("mq-repeat", if repeat == Repeat::Verified { "verified" } else { "unverified" })];
-    Ok((repeat.map(mark), status).into_response())
-}
-
-/// Reads a put's headers and body.
-async fn read_put(
-    device: &Device,
-    headers: &HeaderMap,
-    body: Body,
-) -> Result<(Call, Option<MemoryReservation>), Problem> {
-    let to: QueueAddress = device.uid_or_queue.parse().map_err(Problem::malformed)?;
-    let (mut metadata, mut incarnation, mut sequence) = (Metadata::default(), None, None);
-    for (name, value) in headers.iter().filter(|(name, _)| name.as_str().starts_with("mq-")) {
-        let (name, value) =
-            (name.as_str(), value.to_str().map_err(|_| invalid_header(name.as_str(), "expected ASCII"))?);
-        match name {
-            "mq-incarnation" => incarnation = Some(Incarnation(parse_header(name, value)?)),
-            "mq-sequence" => {
-                sequence = Some(Sequence(parse_header::<std::num::NonZeroU64>(name, value)?.get()));
-            }
-            "mq-expiry" => metadata.expiry_s = Some(parse_header::<std::num::NonZeroU32>(name, value)?.get()),
-            "mq-reply-to" => metadata.reply_to = Some(parse_header(name, value)?),
-            "mq-correlation-id" => {
-                let id = CorrelId::from_hex(&format!("{value:0<48}"));
-                metadata.correl_id =
-                    Some(id.ok_or_else(|| invalid_header(name, "expected up to 48 hexadecimal digits"))?);
-            }
-            "mq-properties" => {
-                let pairs: Vec<_> =
-                    serde_urlencoded::from_str(value).map_err(|error| invalid_header(name, error))?;
-                metadata.properties.extend(pairs);
-            }
-            _ => metadata.fields.push((name.to_owned(), value.to_owned())),
-        }
-    }
-    if incarnation.is_some() != sequence.is_some() {
-        return Err(Problem::malformed("Mq-Incarnation and Mq-Sequence need each other"));
-    }
-
-    // A context in Mq-Properties is the application's own, whereas a proxy may have added the headers.
-    if device.sessions.server.keeps_trace_context
-        && metadata.properties.iter().all(|(name, _)| !TRACE_CONTEXT.contains(&&**name))
-    {
-        metadata.properties.extend(trace_context(headers));
-    }
-
-    let (payload, charge) = read_body(device, body).await?;
-    if let Some(encoding) = content_encoding(headers) {
-        metadata.properties.push((CONTENT_ENCODING.to_owned(), encoding));
-    } else if let Some(declared) = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()) {
-        let media_type = MediaType::parse(declared);
-        metadata.is_text = media_type.is_utf8_text(&payload);
-        let implied = if metadata.is_text { "text/plain" } else { "application/octet-stream" };
-        // The first property adds an MQRFH2, which an MQ application that expects plain data would misread.
-        if media_type.essence != implied
-            && (!metadata.properties.is_empty() || is_for_devices(&device.sessions.server, to).await?)
-        {
-            metadata.content_type = Some(declared.to_owned());
-        }
-    }
-    let message = metadata.into_message(to, payload, clock::now().wall_ms).map_err(Problem::malformed)?;
-    let mut put = metadata::to_put(to, message).map_err(Problem::malformed)?;
-    put.sequence = sequence.unwrap_or_default();
-    Ok((Call::Put(Box::new(put), incarnation), charge))
-}
-
-/// Returns whether an address names the queue of a device or of a group.
-async fn is_for_devices(server: &DeviceServer, to: QueueAddress) -> Result<bool, Refusal> {
-    let names = server.names;
-    if to.q_mgr.is_blank() || to.q_mgr == names.q_mgr {
-        return Ok(to.q_mgr.is_blank() && to.queue.to_string().contains(names.separator));
-    }
-    if to.q_mgr == names.gateway || to.q_mgr.trimmed().starts_with(b"/") {
-        return Ok(true);
-    }
-    let Ok(name) = DeviceName::try_from(to.q_mgr) else { return Ok(false) };
-    server.core.query(move |core| core.device_info(&name).is_known).await.map_err(|_| unavailable())
-}
-
-/// Reads a body within the memory budget.
-async fn read_body(device: &Device, body: Body) -> Result<(Bytes, Option<MemoryReservation>), Problem> {
-    let upload = device.sessions.server.incoming.upload(SenderKind::Device);
-    upload.read_body(body, device.put_bytes_max as usize).await.map_err(|error| match error {
-        BodyError::TooLong(_) => Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
-        BodyError::BrokenOff => Problem::new(StatusCode::REQUEST_TIMEOUT, error.to_string()),
-        BodyError::Upload(error) => Refusal::from(error).into(),
-    })
-}
-
-fn parse_header<T: FromStr<Err: std::fmt::Display>>(header: &str, value: &str) -> Result<T, Problem> {
-    value.parse().map_err(|error| invalid_header(header, error))
-}
-
-fn invalid_header(header: &str, detail: impl std::fmt::Display) -> Problem {
-    Problem::malformed(format!("invalid header {header}: {detail}"))
 }
 
 async fn upgrade(

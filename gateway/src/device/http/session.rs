@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use mq_wire::Reason;
 use mqe::area::{
     DisconnectReason, InFlightSlot, LoginClientInfo, Protocol, Repeat, SessionAction, SessionParams,
 };
@@ -36,19 +37,17 @@ pub(super) enum Call {
     /// Only checks the credentials.
     LogIn,
     Next(MessagePoll),
-    /// Confirms, rejects or releases a delivered message. See [`SessionAction::Settle`].
-    Settle {
-        uid: Uid,
-        packet: Option<u16>,
-        refusal: Option<frame::Refusal>,
-    },
+    /// Confirms, releases or returns delivered messages.
+    Apply(Vec<SessionAction>),
+    Reject(Uid, Reason),
     /// Reserves an incarnation.
     Reserve,
-    /// Puts a message. If an incarnation is given, the device has chosen the sequence number.
-    Put(Box<Put>, Option<Incarnation>),
+    /// Puts messages, at most as many as the credit. If an incarnation is given, the device has chosen the sequence numbers.
+    Puts(Vec<Put>, Option<Incarnation>),
 }
 
-/// A request for the next message.
+/// A request for the next message, or for a batch of them.
+#[derive(Default)]
 pub(super) struct MessagePoll {
     pub(super) wait: Duration,
     /// A message that the client has read but not settled.
@@ -57,21 +56,35 @@ pub(super) struct MessagePoll {
     pub(super) overtaken: Option<Uid>,
     /// Whether it asks for a range of the message.
     pub(super) has_range: bool,
+    pub(super) batch: Option<BatchWindow>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct BatchWindow {
+    pub(super) messages: u32,
+    pub(super) bytes: u32,
 }
 
 /// The response to a [`Call`], sent once its result is durable.
 pub(super) enum Reply {
     Done,
-    LoggedIn { link: Box<DownloadLink>, put_bytes_max: u32 },
-    Message(Box<Delivery>),
+    LoggedIn {
+        link: Box<DownloadLink>,
+        put_bytes_max: u32,
+        compresses: bool,
+    },
+    Messages(Vec<Delivery>),
     Reserved(Incarnation),
+    /// The [`Reply::Put`] of each put that has begun.
+    Submitted(Vec<oneshot::Receiver<Result<Reply, Refusal>>>),
     Put(PutOutcome, Option<Repeat>),
 }
 
 pub(super) struct Delivery {
     pub(super) packet: u16,
     pub(super) source: DownloadSource,
-    /// The message unless it is a download, with the memory permits that must be held until it has been written.
+    pub(super) is_download: bool,
+    /// The message unless it is a download or in a batch, with the memory permits that must be held until it has been written.
     pub(super) whole: Option<(DeviceMessage, Vec<MemoryPermit>)>,
 }
 
@@ -134,8 +147,14 @@ impl Sessions {
         calls: mpsc::Receiver<(Call, Responder)>,
     ) {
         let _count_guard = self.server.count.register();
-        let mut session =
-            Session { sessions: &self, key, calls, is_registered: true, requests: Requests::default() };
+        let mut session = Session {
+            sessions: &self,
+            key,
+            calls,
+            is_registered: true,
+            wants_batch: false,
+            requests: Requests::default(),
+        };
         let outcome = async {
             let core = Arc::new(self.server.core.live_connection().await?);
             let mut core_conn = CoreConnection::open(&self.server, &core).await?;
@@ -185,10 +204,10 @@ struct Requests {
     /// The latest request for a message. The core has completed all earlier ones.
     poll: Option<RequestId>,
     rejections: Vec<(Uid, Responder)>,
-    /// Queued puts. They run one at a time, because each selects its own sequence numbering.
-    puts: VecDeque<(Box<Put>, Option<Incarnation>, Responder)>,
-    /// The put that is running, and whether it is a repeat.
-    running_put: Option<(RequestId, Option<Repeat>)>,
+    /// Queued calls with puts. They run one at a time, because each selects its own sequence numbering.
+    puts: VecDeque<(Vec<Put>, Option<Incarnation>, Responder)>,
+    /// The puts of the running call, and whether each is a repeat.
+    running_puts: BTreeMap<RequestId, Option<Repeat>>,
 }
 
 impl Requests {
@@ -214,7 +233,8 @@ impl Requests {
 
     fn len(&mut self) -> usize {
         self.rejections.retain(|(_, responder)| !responder.is_closed());
-        self.sent.len() + self.rejections.len() + self.puts.len()
+        let further_puts = self.running_puts.len().saturating_sub(1);
+        self.sent.len().saturating_sub(further_puts) + self.rejections.len() + self.puts.len()
     }
 }
 
@@ -224,6 +244,8 @@ struct Session<'a> {
     calls: mpsc::Receiver<(Call, Responder)>,
     /// Whether this task is still registered in [`Sessions::running`].
     is_registered: bool,
+    /// Whether the latest poll is for a batch.
+    wants_batch: bool,
     requests: Requests,
 }
 
@@ -239,12 +261,13 @@ impl Session<'_> {
         let (joined, _, after_durable) =
             core_conn.open_session(self.key.0, token, caller, join, None).await?;
         core_conn.wait_durable(after_durable).await?;
-        let (mut next_put, mut delivery) = (joined.next_put, None);
+        let mut next_put = joined.next_put;
+        let mut deliveries = Vec::new();
         loop {
-            self.start_put(core_conn, &mut next_put).await?;
+            self.start_puts(core_conn, &mut next_put).await?;
             tokio::select! {
                 biased;
-                reply = core_conn.next_response() => self.handle_response(core_conn, *reply?, &mut delivery).await?,
+                reply = core_conn.next_response() => self.handle_response(core_conn, *reply?, &mut deliveries).await?,
                 () = self.requests.poll_abandoned() => {
                     let (conn, request, steps) = (core_conn.conn, RequestId(0), vec![SessionAction::CancelGet]);
                     core_conn.send_session_command(SessionCommand::UpdateState { conn, request, steps, subscriptions: None }).await?;
@@ -275,15 +298,20 @@ impl Session<'_> {
             return Ok(());
         }
         let now = clock::instant();
-        let (conn, pause) = (core_conn.conn, core_conn.flow.count_request(now));
+        let conn = core_conn.conn;
+        let requests = if let Call::Puts(puts, _) = &call { puts.len() } else { 1 };
+        let pause = (0..requests).map(|_| core_conn.flow.count_request(now)).max().unwrap_or_default();
         if !pause.is_zero() {
             clock::sleep_until(Some(now + pause)).await;
         }
-        let mut steps = Vec::new();
-        let (request, step) = match call {
+        let (request, steps) = match call {
             Call::LogIn => {
                 let link = Box::new(core_conn.download_link(self.key.0.name()));
-                let _ = responder.send(Ok(Reply::LoggedIn { link, put_bytes_max: core_conn.put_bytes_max }));
+                let _ = responder.send(Ok(Reply::LoggedIn {
+                    link,
+                    put_bytes_max: core_conn.put_bytes_max,
+                    compresses: core_conn.compresses,
+                }));
                 return Ok(());
             }
             Call::Reserve => {
@@ -293,43 +321,47 @@ impl Session<'_> {
                 let _ = responder.send(Ok(Reply::Reserved(incarnation)));
                 return Ok(());
             }
-            Call::Put(put, incarnation) => {
-                self.requests.puts.push_back((put, incarnation, responder));
+            Call::Puts(puts, incarnation) => {
+                self.requests.puts.push_back((puts, incarnation, responder));
                 return Ok(());
             }
             Call::Next(..) if responder.is_closed() => return Ok(()),
-            Call::Next(MessagePoll { wait, unsettled, overtaken, has_range }) => {
+            Call::Next(MessagePoll { wait, unsettled, overtaken, has_range, batch }) => {
                 core_conn.set_streaming(has_range);
-                steps.extend(overtaken.map(SessionAction::Overtake));
+                self.wants_batch = batch.is_some();
+                let mut steps = Vec::from_iter(overtaken.map(SessionAction::Overtake));
+                steps.extend(batch.map(|window| SessionAction::Window(window.messages)));
+                // Nothing of a batch is sent until the byte rates allow all of it.
+                let turn = u32::try_from(core_conn.flow.rates().turn_bytes_max()).unwrap_or(u32::MAX);
+                let bytes = batch.map_or(0, |window| core_conn.flow.window(window.bytes.min(turn)));
                 if let Some(uid) = unsettled {
                     core_conn.count_failed_delivery(self.key.0.name(), uid).await?;
                 }
                 let request = self.requests.add(responder);
                 self.requests.poll = Some(request);
-                (RequestId(0), SessionAction::Get { request, qos: Some(1), bytes: 0, wait })
+                steps.push(SessionAction::Get { request, qos: Some(1), bytes, wait });
+                (RequestId(0), steps)
             }
-            Call::Settle { uid, packet, refusal: refusal @ Some(frame::Refusal::Rejected(_)) } => {
+            Call::Reject(uid, reason) => {
                 self.requests.rejections.push((uid, responder));
-                (RequestId(0), SessionAction::Settle { uid, packet, refusal })
+                let refusal = Some(frame::Refusal::Rejected(reason));
+                (RequestId(0), vec![SessionAction::Settle { uid, packet: None, refusal }])
             }
-            Call::Settle { uid, packet, refusal } => {
-                (self.requests.add(responder), SessionAction::Settle { uid, packet, refusal })
-            }
+            Call::Apply(steps) => (self.requests.add(responder), steps),
         };
-        steps.push(step);
         Ok(core_conn
             .send_session_command(SessionCommand::UpdateState { conn, request, steps, subscriptions: None })
             .await?)
     }
 
-    async fn start_put(
+    async fn start_puts(
         &mut self,
         core_conn: &mut CoreConnection<'_>,
         next: &mut Sequence,
     ) -> Result<(), Stopped> {
         let (core, conn) = (core_conn.core, core_conn.conn);
-        while self.requests.running_put.is_none()
-            && let Some((mut put, reserved, responder)) = self.requests.puts.pop_front()
+        while self.requests.running_puts.is_empty()
+            && let Some((puts, reserved, responder)) = self.requests.puts.pop_front()
         {
             let select = |reply| {
                 Command::Session(SessionCommand::SetPutNumbering { conn, reserved, responder: reply })
@@ -339,31 +371,41 @@ impl Session<'_> {
                 let _ = responder.send(Err(Refusal::new(ErrorCode::INCARNATION, 0, text)));
                 continue;
             }
-            if reserved.is_none() {
-                put.sequence = std::mem::replace(next, Sequence(next.0 + 1));
+            let mut submissions = Vec::new();
+            let mut pending = Vec::new();
+            for mut put in puts {
+                if reserved.is_none() {
+                    put.sequence = std::mem::replace(next, Sequence(next.0 + 1));
+                }
+                let (responder, reply) = oneshot::channel();
+                submissions.push(Submission::native(self.requests.add(responder), put));
+                pending.push(reply);
             }
-            let request = self.requests.add(responder);
-            let put = Submission::native(request, *put);
-            let mut repeats = puts::submit_and_compare(core, conn, core_conn.server, vec![put]).await?;
-            self.requests.running_put = Some((request, repeats.pop().flatten()));
+            let _ = responder.send(Ok(Reply::Submitted(pending)));
+            let requests = Vec::from_iter(submissions.iter().map(|submission| submission.request));
+            let repeats = puts::submit_and_compare(core, conn, core_conn.server, submissions).await?;
+            self.requests.running_puts = requests.into_iter().zip(repeats).collect();
         }
         Ok(())
     }
 
-    /// Handles a response from the core. `delivery` holds a message until the END frame that identifies its
+    /// Handles a response from the core. `deliveries` holds messages until the END frame that identifies their
     /// request.
     async fn handle_response(
         &mut self,
         core_conn: &mut CoreConnection<'_>,
         reply: DeviceOutput,
-        delivery: &mut Option<Box<Delivery>>,
+        deliveries: &mut Vec<Delivery>,
     ) -> Result<(), Failure> {
         let (after_durable, request, frame) = match reply {
             DeviceOutput::Frame { after_durable, request, frame } => (after_durable, request, frame),
             DeviceOutput::Message { after_durable, request, head, body, bytes, is_download } => {
                 core_conn.wait_durable(Some(after_durable)).await?;
                 let mut whole = None;
-                if !is_download {
+                if self.wants_batch || !deliveries.is_empty() {
+                    // Batches that each held some memory while they waited for more would deadlock.
+                    core_conn.permits.clear();
+                } else if !is_download {
                     let record = core_conn.read_message(after_durable, head.uid, body.clone()).await?;
                     let message = match DeviceMessage::from_envelope(&record.envelope, record.body) {
                         Ok(message) => message,
@@ -374,8 +416,12 @@ impl Session<'_> {
                     whole = Some((message, std::mem::take(&mut core_conn.permits)));
                 }
                 let packet = InFlightSlot::of_message(request, head.uid).packet;
-                *delivery =
-                    Some(Box::new(Delivery { packet, source: DownloadSource { head, body, bytes }, whole }));
+                deliveries.push(Delivery {
+                    packet,
+                    source: DownloadSource { head, body, bytes },
+                    is_download,
+                    whole,
+                });
                 return Ok(());
             }
             DeviceOutput::Rules(_) => return Ok(()),
@@ -388,13 +434,11 @@ impl Session<'_> {
             Frame::End { .. } => {
                 // Refund the bytes, so that a client that timed out during the rate limit's delay does not
                 // wait as long again.
-                let is_abandoned = self.requests.sent.get(&request).is_none_or(Responder::is_closed);
-                if let Some(delivery) =
-                    delivery.as_ref().filter(|delivery| is_abandoned && delivery.whole.is_some())
-                {
-                    core_conn.flow.refund(delivery.source.bytes.into());
+                if self.requests.sent.get(&request).is_none_or(Responder::is_closed) {
+                    let charged = deliveries.iter().filter(|delivery| !delivery.is_download);
+                    core_conn.flow.refund(charged.map(|delivery| u64::from(delivery.source.bytes)).sum());
                 }
-                self.requests.respond(request, delivery.take().map_or(Reply::Done, Reply::Message));
+                self.requests.respond(request, Reply::Messages(std::mem::take(deliveries)));
             }
             Frame::Confirmed { .. } => self.requests.respond(request, Reply::Done),
             Frame::Rejected(uid, _) => {
@@ -408,7 +452,7 @@ impl Session<'_> {
                 if let PutOutcome::Busy(ms) = &mut outcome {
                     *ms = core_conn.server.traffic.put_retry_ms(clock::instant()).max(*ms);
                 }
-                let repeat = self.requests.running_put.take().and_then(|(_, repeat)| repeat);
+                let repeat = self.requests.running_puts.remove(&request).flatten();
                 self.requests.respond(request, Reply::Put(outcome, repeat));
             }
             Frame::Error { code: code @ (ErrorCode::FENCED | ErrorCode::INCARNATION), text, .. }
@@ -416,7 +460,7 @@ impl Session<'_> {
             {
                 // A connection in another protocol is receiving the messages, or a put has reused a number. If the
                 // session itself was fenced, the core closes it next.
-                self.requests.running_put.take_if(|(put, _)| *put == request);
+                self.requests.running_puts.remove(&request);
                 let _ = responder.send(Err(Refusal::new(code, 0, text)));
             }
             Frame::Error { code, retry_after_ms, text } => {

@@ -1,6 +1,7 @@
 //! The protocol-independent parts of a simulated device: the firmware's reaction to a message, its puts, and
 //! its link.
 
+mod batches;
 mod downloads;
 mod http;
 mod mqtt;
@@ -84,10 +85,12 @@ impl Device {
     pub(super) async fn run_forever(self: Rc<Self>) {
         let device = &*self;
         let notices = &http::Notices::default();
+        let has_batches = self.run.scenario.exchanges_batches(self.index);
         let main_protocol = async {
             match self.config().protocol {
                 Protocol::Native => native::run_forever(device).await,
                 Protocol::Mqtt(client) => self.reconnect(|| mqtt::connect(device, client, notices)).await,
+                Protocol::Http if has_batches => self.reconnect(|| batches::receive(device)).await,
                 Protocol::Http => self.reconnect(|| http::receive(device)).await,
             }
         };
@@ -106,7 +109,13 @@ impl Device {
                 self.reconnect(|| http::follow_notices(device, notices)).await;
             }
         };
-        tokio::join!(biased; main_protocol, second_receiver, results, fetches, self.reconnect(|| http::put(device)));
+        let puts = async {
+            if has_batches {
+                self.reconnect(|| batches::put(device)).await;
+            }
+            self.reconnect(|| http::put(device)).await;
+        };
+        tokio::join!(biased; main_protocol, second_receiver, results, fetches, puts);
     }
 
     fn name(&self) -> String {

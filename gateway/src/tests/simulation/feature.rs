@@ -30,7 +30,7 @@ features! {
         NonPersistent BodyFiles TightMemory GroupsRefused UnknownReplyQueue UnknownDevice RemovedDevice BlockedPutQueue PutWait
         Mqtt311 Mqtt5 Qos0 Qos1 Qos2 PersistentSession CleanSession ExpiringSession Rejections Releases
         MqttAndHttp NativeAndHttp TwoReceivers FailingDisk FullDisk Passwords Ignoring RetryLimit Misspelt DueWhileFull AtomicExit Deduplication
-        DuplicatePuts Rollbacks OverlappingVersions Proxy
+        DuplicatePuts Rollbacks OverlappingVersions Proxy Batches
 }
 
 /// Coverage counts over many seeds.

@@ -185,6 +185,9 @@ impl Scenario {
             scenario.features.insert(Proxy);
             scenario.exit_settings.push_str("behind_proxy = true\n");
         }
+        if (0..scenario.devices.len()).any(|device| scenario.exchanges_batches(device)) {
+            scenario.features.insert(Batches);
+        }
         if scenario.versions().next().is_some() {
             scenario.features.extend(scenario.messages.len().is_multiple_of(3).then_some(Rollbacks));
             if scenario.messages.len() % 7 < 3 {
@@ -283,6 +286,11 @@ impl Scenario {
     /// Returns whether an HTTP device's proxy is an nginx that adds no header.
     pub(super) fn has_hidden_proxy(&self, device: usize) -> bool {
         self.is_behind_proxy(device) && (device + self.messages.len()) % 4 < 2
+    }
+
+    pub(super) fn exchanges_batches(&self, device: usize) -> bool {
+        let is_http = self.devices[device].protocol == Protocol::Http;
+        is_http && !self.has_released_library(device) && (device + self.messages.len()) % 5 < 3
     }
 
     pub(super) fn is_download(&self, message: usize) -> bool {

@@ -105,6 +105,20 @@ fn burst_is_limited_at_every_qos() {
 }
 
 #[test]
+fn class_sets_the_window_of_a_version_3_client() {
+    let service = start("[[class]]\nname = 'far'\npattern = 'DEV2'\nmqtt3_window = 40\n");
+    for (id, window) in [("DEV1", 16), ("DEV2", 40)] {
+        send(&service, id, &["order"; 50]);
+        let mut client = Client::connect_v3(&service, id);
+        let filter = string(&format!("devices/{id}/in/#"));
+        client.send_bytes(&encode_v3_packet(0x82, &[&[0, 1], &filter, &[1]]));
+        let waiting =
+            || service.device(id).unwrap()["waiting"].as_u64().filter(|waiting| *waiting <= 50 - window);
+        assert_eq!(wait::until("a full window", TIMEOUT, waiting), 50 - window);
+    }
+}
+
+#[test]
 fn class_can_drop_an_expired_message_in_flight() {
     let mut service = start("[[class]]\nname = 'relays'\npattern = 'DEV1*'\nrepeat_expired = false\n");
     let poll = |service: &Service| {

@@ -17,7 +17,7 @@ use crate::tests::simulation::feature::Feature;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::host::HTTP_PORT;
 use crate::tests::simulation::scenario::{DOWNLOAD_BYTES, PASSWORD};
-use crate::tests::simulation::workload::{Defect, Reaction};
+use crate::tests::simulation::workload::{Defect, Message, Reaction};
 
 /// The time without input after which a request fails.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -25,8 +25,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, Default)]
 pub(super) struct State {
     last_stored_uid: Option<String>,
-    /// The uids of the long messages that an MQTT device has stored.
-    stored_downloads: BTreeSet<String>,
+    /// The uids of the long messages that an MQTT device has stored, and all those of a device with batches.
+    stored_uids: BTreeSet<String>,
     incarnation: Option<String>,
     /// The uid of the last message that was passed to the firmware.
     attempted_uid: String,
@@ -34,20 +34,20 @@ pub(super) struct State {
 }
 
 impl State {
-    fn has_stored(&self, uid: &str) -> bool {
-        self.last_stored_uid.as_deref() == Some(uid) || self.stored_downloads.contains(uid)
+    pub(super) fn has_stored(&self, uid: &str) -> bool {
+        self.last_stored_uid.as_deref() == Some(uid) || self.stored_uids.contains(uid)
     }
 }
 
 #[derive(Debug)]
-struct Response {
-    status: u16,
-    headers: BTreeMap<String, String>,
-    body: Bytes,
+pub(super) struct Response {
+    pub(super) status: u16,
+    pub(super) headers: BTreeMap<String, String>,
+    pub(super) body: Bytes,
 }
 
 impl Response {
-    fn expect(self, statuses: &[u16]) -> io::Result<Self> {
+    pub(super) fn expect(self, statuses: &[u16]) -> io::Result<Self> {
         if statuses.contains(&self.status) { Ok(self) } else { Err(io::Error::other(format!("{self:?}"))) }
     }
 }
@@ -77,23 +77,25 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
     if device.has_crashed.take() && device.is_behind_proxy() {
         show_crash(device, link).await?;
     }
+    loop {
+        receive_one(device, link).await?;
+    }
+}
+
+pub(super) async fn receive_one(device: &Device, link: &mut Link) -> io::Result<()> {
     let uses_ranges = device.run.scenario.downloads(device.index);
     let mut headers =
         if uses_ranges { format!("Range: bytes=0-{}\r\n", DOWNLOAD_BYTES - 1) } else { String::new() };
     if device.run.scenario.has_released_library(device.index) {
         headers.push_str("Accept-Encoding: identity\r\n");
     }
-    loop {
-        let response = request(device, link, "GET", "messages/next?wait=5", &headers, b"").await?;
-        let response = response.expect(&[200, 204, 206])?;
-        let Some(uid) = response.headers.get("mq-uid").cloned() else { continue };
-        let length = response.headers.get("content-range").map(|range| range.split_once('/').unwrap().1);
-        match length.map(|length| length.parse().unwrap()).filter(|length| *length > DOWNLOAD_BYTES) {
-            Some(length) => {
-                download(device, link, &uid, summary(length, &response.headers["mq-sha256"])).await?;
-            }
-            None => settle(device, link, &uid, Some(response)).await?,
-        }
+    let response = request(device, link, "GET", "messages/next?wait=5", &headers, b"").await?;
+    let response = response.expect(&[200, 204, 206])?;
+    let Some(uid) = response.headers.get("mq-uid").cloned() else { return Ok(()) };
+    let length = response.headers.get("content-range").map(|range| range.split_once('/').unwrap().1);
+    match length.map(|length| length.parse().unwrap()).filter(|length| *length > DOWNLOAD_BYTES) {
+        Some(length) => download(device, link, &uid, summary(length, &response.headers["mq-sha256"])).await,
+        None => decide(device, &uid, Some(response))?.send(device, link).await,
     }
 }
 
@@ -107,10 +109,14 @@ async fn show_crash(device: &Device, link: &mut Link) -> io::Result<()> {
             .await?
             .expect(&[200, 204, 206, 412])?;
     } else {
-        let path = format!("messages/{}/failed", device.http.borrow().attempted_uid);
-        request(device, link, "POST", &path, "", b"").await?.expect(&[204])?;
+        report_crash(device, link).await?;
     }
     Ok(())
+}
+
+pub(super) async fn report_crash(device: &Device, link: &mut Link) -> io::Result<()> {
+    let path = format!("messages/{}/failed", device.http.borrow().attempted_uid);
+    request(device, link, "POST", &path, "", b"").await?.expect(&[204]).map(drop)
 }
 
 pub(super) async fn follow_notices(device: &Device, notices: &Notices) -> io::Result<()> {
@@ -147,13 +153,13 @@ async fn download(device: &Device, link: &mut Link, uid: &str, payload: PayloadS
         offset += response.body.len() as u32;
         whole = body.map(|body| Response { body, ..response });
     }
-    settle(device, link, uid, whole).await?;
+    decide(device, uid, whole)?.send(device, link).await?;
     device.discard_ranges(payload);
     Ok(())
 }
 
-/// Handles a message, unless the device has stored it, and tells the gateway the outcome.
-async fn settle(device: &Device, link: &mut Link, uid: &str, message: Option<Response>) -> io::Result<()> {
+/// Handles a message, unless the device has stored it.
+pub(super) fn decide(device: &Device, uid: &str, message: Option<Response>) -> io::Result<Settlement> {
     let mut action = ("DELETE", String::new());
     let condition = message.as_ref().map(|message| format!("If-Match: {}\r\n", message.headers["etag"]));
     if let Some(response) = message.filter(|_| !device.http.borrow().has_stored(uid)) {
@@ -174,8 +180,9 @@ async fn settle(device: &Device, link: &mut Link, uid: &str, message: Option<Res
             Reaction::Release(_) => action = ("POST", "/release".to_owned()),
             _ => {
                 let mut state = device.http.borrow_mut();
-                if device.config().mqtt().is_some() && device.run.scenario.is_download(number) {
-                    state.stored_downloads.insert(uid.to_owned());
+                let is_notice = device.config().mqtt().is_some() && device.run.scenario.is_download(number);
+                if is_notice || device.run.scenario.exchanges_batches(device.index) {
+                    state.stored_uids.insert(uid.to_owned());
                 } else {
                     state.last_stored_uid = Some(uid.to_owned());
                 }
@@ -183,15 +190,31 @@ async fn settle(device: &Device, link: &mut Link, uid: &str, message: Option<Res
             }
         }
     }
-    let path = format!("messages/{uid}{}", action.1);
-    let condition = condition.unwrap_or_default();
-    let mut response = request(device, link, action.0, &path, &condition, b"").await;
-    // The gateway closes an idle connection, even if a slow download is still in its buffers.
-    if response.is_err() {
-        *link = Link::connect(device, HTTP_PORT).await?;
-        response = request(device, link, action.0, &path, &condition, b"").await;
+    Ok(Settlement {
+        method: action.0,
+        path: format!("messages/{uid}{}", action.1),
+        condition: condition.unwrap_or_default(),
+    })
+}
+
+/// The request that tells the gateway a message's outcome.
+pub(super) struct Settlement {
+    pub(super) method: &'static str,
+    path: String,
+    condition: String,
+}
+
+impl Settlement {
+    pub(super) async fn send(self, device: &Device, link: &mut Link) -> io::Result<()> {
+        let Self { method, path, condition } = self;
+        let mut response = request(device, link, method, &path, &condition, b"").await;
+        // The gateway closes an idle connection, even if a slow download is still in its buffers.
+        if response.is_err() {
+            *link = Link::connect(device, HTTP_PORT).await?;
+            response = request(device, link, method, &path, &condition, b"").await;
+        }
+        response?.expect(&[204]).map(drop)
     }
-    response?.expect(&[204]).map(drop)
 }
 
 /// Sends the next put that has no outcome yet.
@@ -200,18 +223,7 @@ pub(super) async fn put(device: &Device) -> io::Result<()> {
     let Some((sequence, message)) = unsent else { return std::future::pending().await };
     device.run.sleep_until_due(message).await;
     let link = &mut Link::connect(device, HTTP_PORT).await?;
-    if device.http.borrow().incarnation.is_none() {
-        let mut response = request(device, link, "POST", "incarnations", "", b"").await?.expect(&[201])?;
-        device.http.borrow_mut().incarnation = response.headers.remove("mq-incarnation");
-    }
-    let incarnation = device.http.borrow().incarnation.clone().unwrap();
-    let defect = match message.defect {
-        Some(Defect::RequestWithoutReplyQueue) => "Mq-Type: 1\r\n",
-        Some(Defect::InvalidType) => "Mq-Type: 0\r\n",
-        Some(Defect::MissingHeader) => "Mq-Format: MQHRF2\r\n",
-        None => "",
-    };
-    let headers = format!("Mq-Incarnation: {incarnation}\r\nMq-Sequence: {sequence}\r\n{defect}");
+    let headers = put_headers(&incarnation(device, link).await?, sequence, message);
     let path = format!("queues/{}", destination_queue(message));
     let response =
         request(device, link, "POST", &path, &headers, &message.data()).await?.expect(&[201, 422])?;
@@ -229,6 +241,24 @@ pub(super) async fn put(device: &Device) -> io::Result<()> {
     Ok(())
 }
 
+pub(super) async fn incarnation(device: &Device, link: &mut Link) -> io::Result<String> {
+    if device.http.borrow().incarnation.is_none() {
+        let mut response = request(device, link, "POST", "incarnations", "", b"").await?.expect(&[201])?;
+        device.http.borrow_mut().incarnation = response.headers.remove("mq-incarnation");
+    }
+    Ok(device.http.borrow().incarnation.clone().unwrap())
+}
+
+pub(super) fn put_headers(incarnation: &str, sequence: u64, message: &Message) -> String {
+    let defect = match message.defect {
+        Some(Defect::RequestWithoutReplyQueue) => "Mq-Type: 1\r\n",
+        Some(Defect::InvalidType) => "Mq-Type: 0\r\n",
+        Some(Defect::MissingHeader) => "Mq-Format: MQHRF2\r\n",
+        None => "",
+    };
+    format!("Mq-Incarnation: {incarnation}\r\nMq-Sequence: {sequence}\r\n{defect}")
+}
+
 pub(super) async fn report_results(device: &Device) -> io::Result<()> {
     loop {
         let index = device.next_result(|_| true).await;
@@ -240,7 +270,7 @@ pub(super) async fn report_results(device: &Device) -> io::Result<()> {
     }
 }
 
-async fn request(
+pub(super) async fn request(
     device: &Device,
     link: &mut Link,
     method: &str,
@@ -253,8 +283,13 @@ async fn request(
     let login = if has_password { format!("Authorization: Bearer {PASSWORD}\r\n") } else { String::new() };
     let has_hidden_proxy = device.run.scenario.has_hidden_proxy(device.index);
     let via = if device.is_behind_proxy() && !has_hidden_proxy { "Via: 1.1 proxy\r\n" } else { "" };
+    let reports = if device.run.scenario.exchanges_batches(device.index) {
+        "Prefer: mq-reported-failures\r\n"
+    } else {
+        ""
+    };
     let head = format!(
-        "{method} /v1/devices/{name}/{path} HTTP/1.1\r\nHost: gateway\r\nContent-Length: {length}\r\n{login}{via}{headers}\r\n"
+        "{method} /v1/devices/{name}/{path} HTTP/1.1\r\nHost: gateway\r\nContent-Length: {length}\r\n{login}{via}{reports}{headers}\r\n"
     );
     link.write(&[head.as_bytes(), body].concat()).await?;
     let head = loop {

@@ -194,6 +194,19 @@ impl Messages {
         }
     }
 
+    /// Requeues a message that an HTTP device was sent ahead, and has not begun to handle. That delivery does not count.
+    pub(crate) fn take_back(&mut self, device: &Recipient, id: Id, tx: &mut Transaction) {
+        if self.settle_tombstone(device.number, id, tx) || !self.mailboxes[device.number].is_unsettled(id) {
+            return;
+        }
+        let releases = self.releases(device.number, id);
+        if let Some(InDoubtMessage { entry, .. }) = self.mailboxes[device.number].doubt_mut(id) {
+            *entry = entry.with_deliveries(entry.deliveries().min(releases));
+        }
+        self.downloads.on_released(device.number, id);
+        self.requeue(device, id, true, tx);
+    }
+
     /// Requeues the unsettled messages that a device has resumed without.
     pub(crate) fn requeue_unsettled(
         &mut self,

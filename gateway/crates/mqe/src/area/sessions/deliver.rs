@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use store::Batch;
 
-use super::Exchange;
 use super::link::{Link, WaitingGet};
+use super::{Exchange, Protocol};
 use crate::area::common::{AreaEffect, DeviceNumber};
 use crate::area::messages::{Entry, InDoubtMessage, Outcome, Picker, Transaction};
 use crate::frame::Frame;
@@ -244,9 +244,11 @@ impl Exchange<'_> {
         let mut repeated = 0;
         if is_hosted {
             self.expire_repeats(number, now, batch);
-            repeated = self.resend_in_flight(number, now, out);
+            repeated = self.resend_in_flight(number, now, window.bytes, out);
         }
-        let capacity = window.messages.min(self.in_doubt_capacity(number)) as usize;
+        // The repeats of an HTTP batch may have stopped at its size, and nothing may pass the rest.
+        let is_full = repeated > 0 && protocol == Some(Protocol::Http);
+        let capacity = if is_full { 0 } else { window.messages.min(self.in_doubt_capacity(number)) as usize };
         let device = &self.registry[number];
         let picker = Picker { ahead: self.moves.transferred_ids(number), is_selective };
         let mut tx = Transaction::for_device(number);
@@ -295,7 +297,9 @@ impl Exchange<'_> {
             // connection.
             let entry = self.messages.send(now, device, next, !is_hosted, &mut tx);
             let request = match self.sessions.hosted.sessions.get_mut(&number) {
-                Some(session) if is_hosted => session.add_slot(entry.id, selected_qos),
+                Some(session) if is_hosted => {
+                    session.add_slot(entry.id, selected_qos, download_priority.is_some())
+                }
                 _ => window.request,
             };
             delivered.push((request, entry));

@@ -135,6 +135,8 @@ pub(crate) struct Session {
     pub(super) correlations: BTreeMap<u64, Bytes>,
     /// The window of the current MQTT connection. Not stored.
     pub(super) window: u32,
+    /// The window of the latest HTTP request. Not stored.
+    pub(super) http_window: u32,
     /// The protocol level of the latest MQTT connection. Not stored.
     pub(super) mqtt_level: u8,
     /// See [`SessionParams::drops_expired`](super::SessionParams::drops_expired). It is not stored.
@@ -148,7 +150,8 @@ pub(crate) struct Session {
 impl Session {
     /// Returns the number of free slots in the receiver's window.
     pub(super) fn free_slots(&self) -> u32 {
-        let window = if self.receiver == Some(Protocol::Http) { 1 } else { self.window };
+        let window =
+            if self.receiver == Some(Protocol::Http) { self.http_window.max(1) } else { self.window };
         window.saturating_sub(
             self.slots.iter().filter(|slot| slot.sent && !slot.is_acknowledged_notice()).count() as u32,
         )
@@ -204,7 +207,7 @@ impl Session {
     }
 
     /// Assigns a slot to a message, and returns the slot encoded as the request id for its effect.
-    pub(crate) fn add_slot(&mut self, id: Id, selected_qos: Option<u8>) -> RequestId {
+    pub(crate) fn add_slot(&mut self, id: Id, selected_qos: Option<u8>, overtakes: bool) -> RequestId {
         loop {
             self.last_packet = self.last_packet.checked_add(1).unwrap_or(1);
             if self.slots.iter().all(|slot| slot.packet != self.last_packet) {
@@ -215,7 +218,7 @@ impl Session {
             if self.receiver == Some(Protocol::Mqtt) { selected_qos.or(self.qos).unwrap_or(1) } else { 1 };
         let slot = InFlightSlot { packet: self.last_packet, qos, received: false, id, sent: true };
         // A message that has overtaken an HTTP download is repeated before it.
-        let at = if self.receiver == Some(Protocol::Http) { 0 } else { self.slots.len() };
+        let at = if overtakes && self.receiver == Some(Protocol::Http) { 0 } else { self.slots.len() };
         self.slots.insert(at, slot);
         slot.to_request()
     }

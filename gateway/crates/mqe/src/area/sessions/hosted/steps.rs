@@ -65,6 +65,12 @@ pub enum SessionAction {
     /// Limits the `Get` of an HTTP device, which follows, to messages that may overtake this download.
     #[doc(hidden)]
     Overtake(Uid),
+    /// Lets the `Get` of an HTTP device, which follows, have this many messages.
+    #[doc(hidden)]
+    Window(u32),
+    /// An HTTP device has not begun to handle this delivery or any later one, so they wait again as if they had not been sent.
+    #[doc(hidden)]
+    Return { uid: Uid, packet: u16 },
 }
 
 /// The fields of [`SessionAction::Settle`].
@@ -96,6 +102,7 @@ impl Exchange<'_> {
         let mut missing = Vec::new();
         let mut get = None;
         let mut overtaken = None;
+        let mut http_window = 1;
         for step in steps {
             changed |= !matches!(
                 step,
@@ -104,6 +111,7 @@ impl Exchange<'_> {
                     | SessionAction::Stopping
                     | SessionAction::CancelGet
                     | SessionAction::Overtake(_)
+                    | SessionAction::Window(_)
                     | SessionAction::Disconnect { expiry_s: None, .. }
             );
             match *step {
@@ -144,13 +152,26 @@ impl Exchange<'_> {
                     }
                 }
                 SessionAction::Get { request, qos, bytes, wait } => {
-                    if !is_http {
+                    if is_http {
+                        session.http_window = http_window;
+                    } else {
                         session.qos = qos;
                     }
-                    let messages = if is_http { 1 } else { session.window };
+                    let messages = if is_http { http_window } else { session.window };
                     get = Some((Window { request, messages, bytes }, wait));
                 }
                 SessionAction::Overtake(uid) => overtaken = self.local_id(number, uid),
+                SessionAction::Window(messages) => {
+                    http_window = messages.min(self.settings.limits.window_messages_max);
+                }
+                SessionAction::Return { uid, packet } => {
+                    let id = self.local_id(number, uid);
+                    if let Some(at) =
+                        session.slots.iter().position(|slot| Some(slot.id) == id && slot.packet == packet)
+                    {
+                        self.return_slots(number, &mut session, at, 0, &mut tx);
+                    }
+                }
                 SessionAction::Stopping => session.is_stopping = true,
                 SessionAction::CancelGet => {
                     if self.sessions.link(number).is_some_and(|link| link.conn == conn) {
@@ -222,11 +243,12 @@ impl Exchange<'_> {
     }
 
     /// Resends the slots not yet sent on the current connection, as far as its window allows. Returns how
-    /// many were sent.
+    /// many were sent. `bytes_max` limits only an HTTP batch.
     pub(crate) fn resend_in_flight(
         &mut self,
         number: DeviceNumber,
         now: Now,
+        bytes_max: u32,
         out: &mut Vec<AreaEffect>,
     ) -> u32 {
         let Some(&Link { conn, protocol, suspected_poison, .. }) = self.sessions.link(number) else {
@@ -249,6 +271,7 @@ impl Exchange<'_> {
             .map(|slot| slot.id);
         let free = session.free_slots() as usize;
         let mut repeats = Vec::new();
+        let mut bytes = 0;
         for slot in session.slots.iter_mut().filter(|slot| !slot.sent) {
             let Some(doubt) = self.messages.mailbox(number).doubt(slot.id) else { continue };
             if overtaken_priority.is_some_and(|priority| doubt.entry.priority <= priority) {
@@ -258,7 +281,9 @@ impl Exchange<'_> {
                 // A client that crashes on this message would never complete the earlier one.
                 suspect = suspect.or(awaiting_pubcomp);
             }
-            if suspect.is_some() || repeats.len() >= free {
+            bytes += u64::from(doubt.entry.length());
+            let is_too_long = is_http && !repeats.is_empty() && bytes > u64::from(bytes_max);
+            if suspect.is_some() || repeats.len() >= free || is_too_long {
                 // The device cannot acknowledge what is withheld from it, so its time in doubt starts again.
                 self.messages.restart_deadline(now, &self.registry[number], slot.id);
             } else if let Some(entry) = self.messages.send_again(number, slot.id, None) {
@@ -313,6 +338,24 @@ impl Exchange<'_> {
         Some(true)
     }
 
+    /// Takes back the deliveries from the slot at `first` on that have at least this priority.
+    fn return_slots(
+        &mut self,
+        number: DeviceNumber,
+        session: &mut Session,
+        first: usize,
+        priority: u8,
+        tx: &mut Transaction,
+    ) {
+        let mailbox = self.messages.mailbox(number);
+        let is_returned = |slot: &mut InFlightSlot| {
+            mailbox.doubt(slot.id).is_none_or(|doubt| doubt.entry.priority >= priority)
+        };
+        for slot in Vec::from_iter(session.slots.extract_if(first.., is_returned)) {
+            self.messages.take_back(&self.registry[number], slot.id, tx);
+        }
+    }
+
     /// Settles one message. Returns `false` for the rejection of a message that no longer exists.
     fn settle_in_flight_message(
         &mut self,
@@ -328,6 +371,14 @@ impl Exchange<'_> {
             is_own && slot.id == uid.id && packet.is_none_or(|reported| reported == slot.packet)
         });
         let slot = found.map(|at| session.slots.remove(at));
+        if let (Some(at), Some(Refusal::Released | Refusal::Deferred(_))) = (found, refusal)
+            && session.receiver == Some(Protocol::Http)
+            && let Some(priority) =
+                self.messages.mailbox(number).doubt(uid.id).map(|doubt| doubt.entry.priority)
+        {
+            // The rest of its batch would otherwise be repeated before it. An overtaken download has a lower priority.
+            self.return_slots(number, session, at, priority, tx);
+        }
         match (refusal, slot) {
             (None, Some(slot)) if slot.qos == 0 => self.finish_unconfirmed(number, uid.id, tx),
             (None, _) => _ = self.confirm_one(number, uid, tx),

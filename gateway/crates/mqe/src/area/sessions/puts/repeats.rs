@@ -50,6 +50,8 @@ impl Exchange<'_> {
                 // The session's other requests are not affected.
                 let frame = Frame::error(ErrorCode::INCARNATION, 0, text);
                 out.push(AreaEffect::Frame { conn, needs: None, request, frame });
+                // The later puts of its batch come from the same old state.
+                self.sessions.block_after(conn, sequence);
             } else {
                 // Unlike a refusal of the put, this error leaves the message in the device's outbox.
                 self.close_with_error(conn, request, ErrorCode::INCARNATION, &text, out);
