@@ -164,6 +164,9 @@ class Gateway:
         found = self._query(f"/devices/{device}")
         return int(found["waiting"] + found["in_doubt"])
 
+    def in_doubt(self, device: str) -> int:
+        return int(self._query(f"/devices/{device}")["in_doubt"])
+
     def results(self, request: Request) -> Any:
         return self._query(f"/deliveries/{request.message_id}")["results"]
 

@@ -40,9 +40,8 @@ def full_disk_keeps_messages_in_order(till: Till, gateway: Gateway) -> None:
             till.wait_until_done(requests[-1])
 
             with _full_tmpfs(till.folder) if is_mounted else _file_size_limit(till):
-                received = till.proxy.response_bytes
                 requests += gateway.request(till.name, 3, padding=BODY_BYTES) + gateway.request(till.name, 1)
-                till.wait_until("a long message", lambda: till.proxy.response_bytes > received + BODY_BYTES)
+                till.wait_until("a long message", lambda: gateway.in_doubt(till.name))
                 time.sleep(FULL_SECONDS)
             till.wait_until_done(requests[-1])
             till.check_ledger(requests)

@@ -61,7 +61,7 @@ class Proxy:
         self._next_fault: Fault | None = None
         self._next_fault_at = 10
         self._dropped_text = b""
-        self._drops_left = 0
+        self.drops_left = 0
         self._tills: set[socket.socket] = set()
         self._traffic = threading.Condition()
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -84,7 +84,7 @@ class Proxy:
     def drop_responses(self, text: bytes, count: int) -> None:
         """Break the connection at each of the next `count` chunks to the till that contain `text`."""
         self._dropped_text = text
-        self._drops_left = count
+        self.drops_left = count
 
     def break_connections(self) -> None:
         with self._traffic:
@@ -163,8 +163,8 @@ class Proxy:
             self.responses += is_response
             self.response_bytes += length if is_response else 0
             self._traffic.notify_all()
-            if is_response and self._drops_left > 0 and self._dropped_text in data:
-                self._drops_left -= 1
+            if is_response and self.drops_left > 0 and self._dropped_text in data:
+                self.drops_left -= 1
                 return 0
             fault = self._next_fault
             if fault is None or self.chunks < self._next_fault_at:

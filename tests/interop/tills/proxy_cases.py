@@ -12,10 +12,15 @@ LONG_PROPERTY = "é" * 800
 DOWNLOAD_BYTES = 2_000_000
 
 # Each page would decide something if a library took it for the gateway's response.
+# A page below 500 for a batch makes a library use the single routes, so the later pages reach those.
+EXCHANGE = rb"POST \S+/exchange|"
 HTTP_PAGES = [
     Page(200, rb"HEAD "),
+    Page(502, rb"POST \S+/exchange"),
+    Page(200, EXCHANGE + rb"POST \S+/incarnations"),
+    Page(400, EXCHANGE + rb"POST \S+/queues/"),
+    Page(403, EXCHANGE + rb"GET \S+/messages/next"),
     Page(200, rb"POST \S+/incarnations"),
-    Page(403, rb"GET \S+/messages/next"),
     Page(200, rb"DELETE \S+/messages/"),
     Page(400, rb"POST \S+/queues/"),
     Page(413, rb"POST \S+/queues/"),
@@ -59,9 +64,12 @@ def broken_links_are_not_failed_deliveries(till: Till, gateway: Gateway) -> None
     """The link breaks between the till and the proxies, which hide that from the gateway."""
     # Only a message that is alone in flight can count as failed.
     requests = gateway.request(till.name, 1)
-    till.proxy.drop_responses(requests[0].body.encode(), DELIVERIES_MAX + 1)
+    # A batch is compressed, so only its type shows the message.
+    mark = b"application/vnd.mqe.batch" if till.is_http else requests[0].body.encode()
+    till.proxy.drop_responses(mark, DELIVERIES_MAX + 1)
     till.start()
     till.wait_until("the confirmation", lambda: gateway.waiting(till.name) == 0)
+    check(till.proxy.drops_left == 0, "the message has arrived although its responses were dropped")
     gateway.check_no_dead_letters()
 
     requests += gateway.request(till.name, 7)

@@ -156,11 +156,15 @@ class Handler(BaseHTTPRequestHandler):
 class DeviceTest(unittest.TestCase):
     """Provides a gateway, a database with a ledger, and a device."""
 
+    gateway_class = FakeGateway
+
     def setUp(self):
         for patch in (
             mock.patch("mqe_device._device.BACKOFF_FIRST_SECONDS", 0.001),
             mock.patch("mqe_device._device._log"),
             mock.patch("mqe_device._inbox._log"),
+            mock.patch("mqe_device._outbox._log"),
+            mock.patch("mqe_device._checkpoints._log"),
         ):
             patch.start()
             self.addCleanup(patch.stop)
@@ -173,7 +177,7 @@ class DeviceTest(unittest.TestCase):
         self.open()
 
     def start_gateway(self):
-        gateway = FakeGateway()
+        gateway = self.gateway_class()
         threading.Thread(target=gateway.serve_forever, args=(0.005,), daemon=True).start()
         self.addCleanup(gateway.server_close)
         self.addCleanup(gateway.shutdown)

@@ -126,12 +126,13 @@ class ProxyTest(DeviceTest):
         while not self.gateway.puts:
             self.assertFalse(self.device.flush(0))
         long, _, other = self.device.pending()
-        for put in (other, long, long):
+        self.assertRaises(InvalidInputError, self.device.set_aside, other)
+        for put in (long, long):
             self.device.set_aside(put)
         self.gateway.overrides.clear()
         self.assertTrue(self.device.flush(TIMEOUT))
-        self.assertEqual(self.gateway.bodies(), [b"long", b"short"])
-        self.assertEqual([put.body for put in self.device.refused()], [b"long", b"other"])
+        self.assertEqual(self.gateway.bodies(), [b"long", b"short", b"other"])
+        self.assertEqual([put.body for put in self.device.refused()], [b"long"])
 
     def test_refused_put_is_sent_again_once_with_a_new_token(self):
         self.gateway.overrides["/queues/"] = [response(403, reason=2035)]

@@ -15,6 +15,8 @@ from pathlib import Path
 from urllib.parse import quote
 
 from ._attempt import Attempt
+from ._batches import Batches, Received
+from ._checkpoints import Checkpoints
 from ._directory import Directory
 from ._errors import (
     DeviceError,
@@ -27,16 +29,18 @@ from ._errors import (
     Wait,
     check_number,
 )
-from ._exchange import ForeignPage, Unavailable
+from ._exchange import Interrupted, Unavailable
 from ._handler import Authorizer, call_handler, check_handler
 from ._inbox import Delivery, Inbox
 from ._link import Backoff, Link
 from ._lock import DatabaseLock
 from ._messages import BINARY, TEXT, Message, Put, check_address, encode, put_headers
+from ._outbox import Outbox
 from ._storage_errors import SecondConnectionError, SecondConnectionGuard, database_outages, is_temporary
-from ._store import State, Store
+from ._store import Store
 
 BACKOFF_FIRST_SECONDS = 0.1
+POLL_SECONDS = 5
 # The number of puts between two polls, so that a long outbox does not hold up receiving.
 PUTS_PER_TURN = 64
 # The longest sleep, after which the device checks for `stop` and for puts from other connections.
@@ -60,8 +64,9 @@ class Device:
     """Receives and sends exactly once and in order, with its state in the application's database.
 
     `addresses` are the URLs of the gateway's nodes, as a list or separated by commas. `tls` replaces the
-    default context for https. `poll_seconds` is the length of a long poll, and so the longest delay for a put
-    from another connection. After a failure, the delay doubles up to `backoff_seconds_max`.
+    default context for https. `poll_seconds` is the length of a long poll. By default that is 5 seconds,
+    or three minutes where a put can interrupt it. After a failure, the delay doubles up to
+    `backoff_seconds_max`.
 
     Long messages are downloaded into `download_directory`, by default beside the database. With `body_files`,
     every message has a `path`. With `overtaking`, messages of a higher priority are handled during downloads.
@@ -81,7 +86,7 @@ class Device:
         *,
         token: str | None = None,
         tls: ssl.SSLContext | None = None,
-        poll_seconds: int = 5,
+        poll_seconds: int | None = None,
         backoff_seconds_max: int = 60,
         download_directory: str | os.PathLike[str] | None = None,
         body_files: bool = False,
@@ -91,11 +96,23 @@ class Device:
     ) -> None:
         if not isinstance(db, sqlite3.Connection):
             raise InvalidInputError("db must be a connection, as returned by sqlite3.connect")
-        self._poll_seconds = check_number("poll_seconds", poll_seconds, 1, 30)
+        self._poll_seconds = (
+            POLL_SECONDS if poll_seconds is None else check_number("poll_seconds", poll_seconds, 1, 30)
+        )
         check_number("backoff_seconds_max", backoff_seconds_max, 1, 86_400)
         self._link = Link(addresses, device_id, token, tls, proxy)
         self._store = Store(db, device_id, authorizer)
         self._lock = DatabaseLock(self._store.file())
+        self._checkpoints = Checkpoints(self._link, self._store)
+        self._outbox = Outbox(self._link, self._store, self._checkpoints)
+        self._batches = Batches(
+            self._link,
+            self._store,
+            self._checkpoints,
+            self._outbox,
+            self._poll_seconds,
+            polls_long=poll_seconds is None,
+        )
         self._sending = Backoff(BACKOFF_FIRST_SECONDS, backoff_seconds_max)
         self._receiving = Backoff(BACKOFF_FIRST_SECONDS, backoff_seconds_max)
         if download_directory is None and (file := self._store.file()):
@@ -114,12 +131,6 @@ class Device:
         # Only the last uid can be unconfirmed. Urgent messages could displace it before it is repeated.
         if overtaking and (uid := self._store.last_handled()):
             self._settlement = _Settlement("DELETE", _message_path(uid))
-        # Whether a checkpoint covers the last handled message, and the last put that one covers.
-        self._is_checked = False
-        self._checked_put = 0
-        # The last put that may have reached the gateway, which is unknown until the first checkpoint.
-        self._attempted_put: int | None = None
-        self._conflicting_put: int | None = None
         self._stops = 0
 
     def send(
@@ -178,8 +189,13 @@ class Device:
 
     def run(self, handler: Callable[[Message], object]) -> None:
         """Receive and send until `stop` is called, the handler raises, or a `DeviceError` occurs."""
+        check_handler(handler)
         while not self._inbox.is_stopped:
-            self.receive(handler)
+            if not self._can_receive_batch() or self._receive_batch(handler).has_download:
+                self.receive(handler, self._poll_seconds)
+        if self._batches.has_settlements() and self._receiving.remaining() == 0:
+            with self._operation():
+                self._settle_batch()
 
     def receive(self, handler: Callable[[Message], object], timeout: float | None = None) -> bool:
         """Pass the next message to `handler`, and send the outbox before and afterwards.
@@ -194,6 +210,7 @@ class Device:
         check_handler(handler)
         deadline = _deadline(timeout)
         with self._operation():
+            self._batches.forget_return()
             # A confirmation from an earlier call would otherwise use up a short timeout.
             self._settle()
             while not self._inbox.is_stopped:
@@ -220,7 +237,7 @@ class Device:
             stops = self._stops
             with suppress(Unavailable), database_outages():
                 if self._store.has_unreported_acceptance():
-                    self._checkpoint()
+                    self._checkpoints.take()
             while True:
                 self._settle()
                 self._send_some()
@@ -249,7 +266,7 @@ class Device:
         self._store.resend(put, put.destination if queue is None else check_address(queue))
 
     def set_aside(self, put: Put) -> None:
-        """Move a waiting put to `refused`, such as one that a proxy never passes. It may have been sent.
+        """Move the oldest put to `refused`, such as one that a proxy never passes. It may have been sent.
 
         Like `flush`, this must not run concurrently with `run`, `receive` or `flush`.
         """
@@ -268,7 +285,7 @@ class Device:
         # Do nothing without a restore, because new numbers could duplicate a put.
         if self._store.state().restored is not None:
             self._store.accept_restore(resend=resend)
-            self._is_checked = False
+            self._checkpoints.invalidate()
 
     def stop(self) -> None:
         """Make `run` and `receive` return, now and in future. Safe in any thread and in a signal handler."""
@@ -300,62 +317,96 @@ class Device:
         self._store.check_no_transaction()
         with self._lock.use() as has_changed_hands:
             if has_changed_hands:
-                self._is_checked = False
-                self._attempted_put = None
+                self._checkpoints.invalidate()
+                self._outbox.forget_attempts()
+                self._batches.forget_return()
             try:
                 # If the database is busy now, the checkpoint finds the evidence.
                 with suppress(Unavailable), database_outages():
-                    self._state()
+                    self._checkpoints.state()
+                    self._outbox.last_attempted_put()
                 yield
             except RestoredDatabaseError as error:
                 self._link.notify("/stopped", error.args[0], STOP_REPORT_ATTEMPTS)
                 raise
 
-    def _state(self) -> State:
-        state = self._store.state()
-        if state.restored is not None:
-            raise RestoredDatabaseError(state.restored)
-        return state
+    def _can_receive_batch(self) -> bool:
+        # In a batch only the device's reports count towards the delivery limit.
+        can_report = self._attempt.outlasts_crash
+        return can_report and self._batches.are_usable() and self._held is None and self._inbox.is_idle()
 
-    @database_outages()
-    def _checkpoint(self) -> None:
-        """Advance the gateway's counter of incarnations, and compare it with the database's.
+    def _receive_batch(self, handler: Callable[[Message], object]) -> Received:
+        with self._operation():
+            self._settle()
+            if self._settlement is not None or self._receiving.remaining() > 0:
+                self._send_some()
+                self._pause(min(self._receiving.remaining(), self._until_next_put()), math.inf)
+                return Received()
+            received = self._exchange(fetches=True)
+            try:
+                is_whole_batch = self._handle_batch(handler, received.deliveries)
+            except (Exception, SystemExit):
+                with suppress(DeviceError):
+                    self._settle_batch()
+                raise
+            if not is_whole_batch or received.has_download:
+                self._settle_batch()
+            return received
 
-        This precedes the first request, and any request that makes a commit irreversible: a confirmation or a
-        new put. A copy from before that commit then has an old counter, even if it never sends anything.
-        """
-        last_put = self._store.last_put_id()
-        counter = self._state().counter
-        # Connect first, because every recorded request that gets no response weakens the comparison.
-        self._link.connect()
-        self._store.begin_reservation(time.time())
+    def _handle_batch(self, handler: Callable[[Message], object], deliveries: list[Delivery]) -> bool:
+        """Handle messages in order while each is confirmed, and return whether all were."""
+        began = time.monotonic()
+        begun = 0
+        confirmed = 0
         try:
-            response = self._link.request("POST", "/incarnations")
-        except DeviceError:
-            self._store.cancel_reservation()
-            raise
-        except ForeignPage as page:
-            if not page.may_have_arrived:
-                self._store.cancel_reservation()
-            raise
-        number = response.field("incarnation")
-        if response.status != 201 or not isinstance(number, int):
-            if response.status in (404, 421):
-                self._store.cancel_reservation()
-            raise response.unavailable()
-        self._store.finish_reservation(number, time.time())
-        if counter is not None and number <= counter:
-            _log.warning("the gateway has lost part of this device's history; it may repeat messages")
-        if self._attempted_put is None:
-            self._attempted_put = self._store.next_put_id()
-        if self._store.has_unreported_acceptance():
-            response = self._link.request("DELETE", "/stopped")
-            # An older gateway has no such report.
-            if response.status not in (204, 404):
-                raise response.unavailable()
-            self._store.finish_acceptance()
-        self._is_checked = True
-        self._checked_put = last_put
+            for delivery in deliveries:
+                is_stale = time.monotonic() > began + 2 * self._batches.pace.hold_seconds()
+                if is_stale or self._inbox.is_stopped:
+                    break
+                begun += 1
+                self._handle(handler, delivery)
+                if self._settlement is None or self._settlement.method != "DELETE":
+                    break
+                self._settlement = None
+                self._batches.confirm(delivery)
+                confirmed += 1
+        finally:
+            is_whole_batch = confirmed == len(deliveries)
+            if begun:
+                self._batches.pace.on_handled(begun, time.monotonic() - began, is_whole_batch=is_whole_batch)
+            self._give_back(deliveries[begun:])
+        return is_whole_batch
+
+    def _give_back(self, rest: list[Delivery]) -> None:
+        # After a crash, the gateway repeats messages that have been handled.
+        with suppress(sqlite3.Error):
+            if rest and not any(self._store.is_handled(delivery.message.uid) for delivery in rest):
+                self._batches.give_back(rest[0])
+
+    def _settle_batch(self) -> None:
+        """Tell the gateway what has become of a batch, without fetching another."""
+        if self._batches.has_settlements():
+            self._exchange(fetches=False)
+        self._settle()
+
+    def _exchange(self, *, fetches: bool) -> Received:
+        try:
+            if self._until_next_put() == 0 and not self._batches.can_send_next_put():
+                self._send_some()
+            if fetches:
+                self._report_failed_attempt()
+            sends = self._until_next_put() == 0
+            has_put = (lambda: self._inbox.is_stopped or self._until_next_put() == 0) if fetches else None
+            received = self._batches.exchange(sends=sends, has_put=has_put)
+        except Unavailable as error:
+            if not self._inbox.is_stopped and not isinstance(error, Interrupted) and self._held is None:
+                _postpone(self._receiving, "receive", error)
+            return Received()
+        if sends:
+            self._on_puts_sent(received)
+        if fetches:
+            self._receiving.reset()
+        return received
 
     def _poll(self, deadline: float) -> Delivery | None:
         if self._settlement is not None or self._receiving.remaining() > 0 or self._inbox.is_stopped:
@@ -365,8 +416,7 @@ class Device:
         if held is not None and self._inbox.has_body(held) and not self._is_withdrawn(held.message):
             return held
         try:
-            if not self._is_checked:
-                self._checkpoint()
+            self._checkpoints.take_if_due()
             self._report_failed_attempt()
             wait = min(self._poll_seconds, self._until_next_put(), max(0.0, deadline - time.monotonic()))
             delivery = self._inbox.next(math.ceil(wait))
@@ -419,7 +469,7 @@ class Device:
                 is_called = True
                 self._call(handler, delivery)
                 self._settlement = _Settlement("DELETE", path)
-                self._is_checked = False
+                self._checkpoints.invalidate()
         except Reject as rejection:
             self._settlement = _Settlement("POST", f"{path}/reject?reason={rejection.reason}")
         except Release as release:
@@ -470,8 +520,7 @@ class Device:
         if settlement is None or self._receiving.remaining() > 0:
             return
         try:
-            if not self._is_checked:
-                self._checkpoint()
+            self._checkpoints.take_if_due()
             response = self._link.request(settlement.method, settlement.path, settlement.headers)
             if response.status != 204:
                 raise response.unavailable()
@@ -486,66 +535,22 @@ class Device:
             if self._until_next_put() > 0:
                 return
             try:
-                self._send_next()
+                if self._batches.can_send_next_put():
+                    self._on_puts_sent(self._batches.exchange(sends=True))
+                    if self._batches.are_usable():
+                        return
+                else:
+                    self._outbox.send_next()
+                    self._sending.reset()
             except Unavailable as error:
                 _postpone(self._sending, "send", error)
                 return
+
+    def _on_puts_sent(self, received: Received) -> None:
+        if received.put_failure is None:
             self._sending.reset()
-
-    @database_outages()
-    def _send_next(self) -> None:
-        put = self._store.next_put()
-        if put is None:
-            return
-        if not self._is_checked or put.id > self._checked_put:
-            self._checkpoint()
-        try:
-            refusal = self._send_result(put) if put.is_result else self._send_message(put)
-        except Unavailable as error:
-            raise Unavailable(f"{put.destination}: {error}", error.retry_after) from error
-        self._store.finish(put, refusal)
-        if refusal is not None:
-            _log.error("put %d to %s is kept as refused: %s", put.id, put.destination, refusal)
-
-    def _send_message(self, put: Put) -> str | None:
-        """Return the reason if the put is refused for good."""
-        state = self._store.state()
-        headers = {
-            **put.headers,
-            "Mq-Incarnation": str(state.incarnation),
-            "Mq-Sequence": str(state.sequence),
-        }
-        is_first_attempt = put.id != self._attempted_put
-        self._attempted_put = put.id
-        response = self._link.request("POST", "/queues/" + quote(put.destination, safe=""), headers, put.body)
-        repeat = response.headers.get("mq-repeat")
-        # Only the latest number is ever repeated, and the gateway can always verify that one.
-        if repeat == "unverified" or (repeat is not None and is_first_attempt):
-            raise self._store.mark_restored(f"the gateway already has put number {state.sequence}")
-        if response.status == 201:
-            return None
-        if response.status in (400, 403, 413, 422):
-            return response.describe()
-        if response.status == 409:
-            # A gateway that was itself restored also responds with 409. A checkpoint then renews the numbers.
-            self._checkpoint()
-            if self._store.state().counter != self._store.state().incarnation:
-                raise self._store.mark_restored(response.describe())
-        raise response.unavailable()
-
-    def _send_result(self, put: Put) -> str | None:
-        """Like `_send_message`. A result needs no number, because repeating it changes nothing."""
-        response = self._link.request("POST", "/results/" + quote(put.destination), put.headers, put.body)
-        if response.status == 204:
-            return None
-        if response.status in (400, 404, 413):
-            return response.describe()
-        # 409 refuses a failure after a success, but is also the passing effect of another login.
-        if response.status == 409 and put.body != b"applied":
-            if self._conflicting_put == put.id:
-                return response.describe()
-            self._conflicting_put = put.id
-        raise response.unavailable()
+        else:
+            _postpone(self._sending, "send", received.put_failure)
 
     def _until_next_put(self) -> float:
         with suppress(Unavailable), database_outages():

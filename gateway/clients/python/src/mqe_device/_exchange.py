@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import re
 import selectors
@@ -9,10 +10,12 @@ import socket
 import ssl
 import struct
 import sys
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException, HTTPResponse
+from typing import Any
 
 RETRY_AFTER_SECONDS_MAX = 3_600
 # A longer body waits for "100 Continue", because a reset connection can lose an early refusal.
@@ -24,6 +27,9 @@ WRITE_BYTES = 16 * 1024
 # A slow link seems silent while it drains the socket's buffer, so a body extends the timeout.
 BUFFERED_BYTES_MAX = 1024 * 1024
 DRAINED_BYTES_PER_SECOND = 4 * 1024
+# How often a silent poll checks whether it is still wanted.
+INTERRUPTION_SECONDS = 0.25
+BATCH_TYPE = "application/vnd.mqe.batch"
 
 _CLOSED_BY_PEER = (ConnectionError, ssl.SSLEOFError)
 
@@ -34,6 +40,10 @@ class Unavailable(Exception):
     def __init__(self, text: str, retry_after: float = 0) -> None:
         super().__init__(text)
         self.retry_after = retry_after
+
+
+class Interrupted(Unavailable):
+    """The device has given a poll up."""
 
 
 class ForeignPage(Unavailable):
@@ -107,6 +117,42 @@ class Response:
         return Unavailable(self.describe(), retry_after)
 
 
+class _InterruptibleInput(io.RawIOBase):
+    """The input of a socket that asks `interrupts` while it waits."""
+
+    def __init__(self, sock: socket.socket, interrupts: Callable[[], bool]) -> None:
+        self._sock = sock
+        self._file = sock.makefile("rb", buffering=0)
+        self._interrupts = interrupts
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int | None:
+        deadline = time.monotonic() + (self._sock.gettimeout() or 0)
+        is_decrypted = isinstance(self._sock, ssl.SSLSocket) and self._sock.pending() > 0
+        while not is_decrypted and not is_readable(self._sock, INTERRUPTION_SECONDS):
+            if self._interrupts():
+                raise Interrupted("the poll was interrupted")
+            if time.monotonic() > deadline:
+                raise TimeoutError("timed out")
+        return self._file.readinto(buffer)
+
+    def close(self) -> None:
+        self._file.close()
+        super().close()
+
+
+def _response_class(interrupts: Callable[[], bool]) -> type[HTTPResponse]:
+    class InterruptibleResponse(HTTPResponse):
+        def __init__(self, sock: socket.socket, *arguments: Any, **options: Any) -> None:
+            super().__init__(sock, *arguments, **options)
+            self.fp.close()
+            self.fp = io.BufferedReader(_InterruptibleInput(sock, interrupts))
+
+    return InterruptibleResponse
+
+
 def exchange(
     connection: HTTPConnection,
     method: str,
@@ -114,7 +160,11 @@ def exchange(
     headers: Mapping[str, str],
     body: bytes,
     timeout: float,
+    interrupts: Callable[[], bool] | None = None,
 ) -> Response:
+    connection.response_class = HTTPResponse
+    if interrupts is not None:
+        connection.response_class = _response_class(interrupts)
     with _network_errors():
         if connection.sock is None:
             connection.connect()
@@ -180,7 +230,8 @@ def _write(sock: socket.socket, body: bytes) -> None:
 
 def _read(response: HTTPResponse) -> Response:
     # http.client accepts a response that breaks off in its headers as one with an empty body.
-    if response.length is None and not response.chunked:
+    # A batch marks its own end, and a proxy that speaks HTTP/1.0 gives a long poll no length.
+    if response.length is None and not response.chunked and response.getheader("content-type") != BATCH_TYPE:
         raise Unavailable("the response is incomplete")
     return Response(response.status, _headers(response), response.read())
 

@@ -76,6 +76,10 @@ class Inbox:
         self._is_overtaking_due = self._overtaking
         return delivery
 
+    def is_idle(self) -> bool:
+        """Return whether no download has to be resumed or cleared away."""
+        return self._download is None and not self._unfinished and not self._directory.sizes()
+
     def with_file(self, delivery: Delivery) -> Message:
         """Return the message for a handler. With `body_files`, this writes the file of a short one."""
         if not self._body_files or delivery.digest != SHORT:

@@ -7,7 +7,7 @@ import random
 import re
 import ssl
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPSConnection
 from urllib.parse import quote, unquote, urlsplit
@@ -89,6 +89,8 @@ class Link:
         self._is_proven = False
         # Whether the current node marks its responses.
         self._is_marked = False
+        # Whether the node that was last reached has batches, which is assumed until one is.
+        self.has_batches = True
         self._connection: HTTPConnection | None = None
         # The connection of the latest stream from the current node.
         self._lent: HTTPConnection | None = None
@@ -122,16 +124,24 @@ class Link:
         raise Unavailable("; ".join(failures), retry_after)
 
     def request(
-        self, method: str, path: str, headers: Mapping[str, str] | None = None, body: bytes = b""
+        self,
+        method: str,
+        path: str,
+        headers: Mapping[str, str] | None = None,
+        body: bytes = b"",
+        interrupts: Callable[[], bool] | None = None,
     ) -> Response:
-        """Send one request, and raise for the statuses that mean the same for every request."""
+        """Send one request, and raise for the statuses that mean the same for every request.
+
+        While the gateway is silent, `interrupts` is asked whether to give the request up.
+        """
         connection = self.connect()
         address = self._addresses[0]
         headers = {**self._credentials, **(headers or {})}
         if path.startswith("/messages/") and method != "DELETE":
             headers["Prefer"] = self._preferences
         try:
-            response = self._exchange(connection, method, self._device_path + path, headers, body)
+            response = self._exchange(connection, method, self._device_path + path, headers, body, interrupts)
         except Unavailable:
             self._is_proven = False
             self.close()
@@ -223,20 +233,27 @@ class Link:
             connection.close()
             raise
         self._is_marked = "mq-gateway" in response.headers
+        self.has_batches = "mq-batches" in response.headers
         self._is_proven = True
         if self._is_forwarded:
             connection.close()
         return connection
 
     def _exchange(
-        self, connection: HTTPConnection, method: str, path: str, headers: Mapping[str, str], body: bytes
+        self,
+        connection: HTTPConnection,
+        method: str,
+        path: str,
+        headers: Mapping[str, str],
+        body: bytes,
+        interrupts: Callable[[], bool] | None = None,
     ) -> Response:
         prefix = urlsplit(self._addresses[0]).path
         if self._is_forwarded:
             prefix = self._addresses[0]
             headers = {**headers, **self._proxy_headers}
         timeout = CONNECT_SECONDS if method == "HEAD" else RESPONSE_SECONDS
-        return exchange(connection, method, prefix + path, headers, body, timeout)
+        return exchange(connection, method, prefix + path, headers, body, timeout, interrupts)
 
 
 def _parse_proxy(proxy: str) -> tuple[str, dict[str, str]]:

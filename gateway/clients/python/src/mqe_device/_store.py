@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import sqlite3
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
@@ -118,28 +118,32 @@ class Store:
         row = self._execute("SELECT id FROM mqe_outbox WHERE refusal IS NULL ORDER BY id LIMIT 1").fetchone()
         return 0 if row is None else int(row[0])
 
+    def waiting_put_sizes(self, limit: int) -> dict[int, int]:
+        """Return the sizes of the oldest puts, by id."""
+        query = """SELECT id, length(destination) + length(headers) + length(body) FROM mqe_outbox
+            WHERE refusal IS NULL ORDER BY id LIMIT ?"""
+        return dict(self._execute(query, limit))
+
     def last_put_id(self) -> int:
         return int(self._execute("SELECT coalesce(max(id), 0) FROM mqe_outbox").fetchone()[0])
 
-    def finish(self, put: Put, refusal: str | None) -> None:
+    def finish(self, puts: Sequence[tuple[Put, str | None]]) -> None:
+        """End the oldest puts, each with the reason if it is refused."""
         with self.transaction():
-            if refusal is None:
-                self._execute("DELETE FROM mqe_outbox WHERE id = ?", put.id)
-            else:
-                self._execute("UPDATE mqe_outbox SET refusal = ? WHERE id = ?", refusal, put.id)
-            if not put.is_result:
-                self._execute("UPDATE mqe_state SET sequence = sequence + 1")
+            for put, refusal in puts:
+                if refusal is None:
+                    self._execute("DELETE FROM mqe_outbox WHERE id = ?", put.id)
+                else:
+                    self._execute("UPDATE mqe_outbox SET refusal = ? WHERE id = ?", refusal, put.id)
+            numbered = sum(not put.is_result for put, _ in puts)
+            self._execute("UPDATE mqe_state SET sequence = sequence + ?", numbered)
 
     def set_aside(self, put: Put) -> None:
-        refusal = "set aside by the application; it may have been sent before"
-        # Only the first put has used a number.
         if put.id == self.next_put_id():
-            self.finish(put, refusal)
-            return
-        with self.transaction():
-            self._execute(
-                "UPDATE mqe_outbox SET refusal = ? WHERE id = ? AND refusal IS NULL", refusal, put.id
-            )
+            self.finish([(put, "set aside by the application; it may have been sent before")])
+        # A put's number follows from its position, and the gateway may already know it.
+        elif self._exists("mqe_outbox WHERE id = ? AND refusal IS NULL", put.id):
+            raise InvalidInputError("only the oldest waiting put can be set aside")
 
     def remove_refused(self, put: Put) -> None:
         self._execute("DELETE FROM mqe_outbox WHERE id = ? AND refusal IS NOT NULL", put.id)
@@ -161,9 +165,11 @@ class Store:
             if self._db.in_transaction:
                 self._execute("RELEASE mqe_resend")
 
-    def begin_reservation(self, now: float) -> None:
+    def begin_reservation(self, now: float) -> int:
+        """Record a request, and return the number of those that may advance the gateway's counter."""
         with self.transaction():
             self._execute("INSERT INTO mqe_reservations (time) VALUES (?)", now)
+            return self._count_reservations()
 
     def cancel_reservation(self) -> None:
         """Forget the latest request, which is known to have had no effect."""
@@ -173,7 +179,7 @@ class Store:
     def finish_reservation(self, number: int, now: float) -> None:
         """Record the gateway's counter, which only this database's own requests may have advanced."""
         state = self.state()
-        requests = self._execute("SELECT count(*) FROM mqe_reservations").fetchone()[0]
+        requests = self._count_reservations()
         if state.counter is not None and number > state.counter + requests:
             expected = state.counter + requests
             raise self.mark_restored(f"the gateway issued incarnation {number} instead of at most {expected}")
@@ -214,6 +220,9 @@ class Store:
     def finish_acceptance(self) -> None:
         with self.transaction():
             self._execute("DELETE FROM mqe_accepted")
+
+    def _count_reservations(self) -> int:
+        return int(self._execute("SELECT count(*) FROM mqe_reservations").fetchone()[0])
 
     def _make_durable(self) -> None:
         """A commit that a power failure undoes would lose a confirmed message."""
