@@ -275,7 +275,8 @@ public final class Device implements Closeable {
         });
         Thread thread = new Thread(sending, "mqe-sender");
         Inbox inbox = new Inbox(options, database, downloads, started.receiving, marker);
-        Receiver receiver = new Receiver(database, outbox, guard, started.sender, started.receiving, inbox, marker);
+        Prefetch prefetch = new Prefetch(options, database, guard, started.receiving, inbox);
+        Receiver receiver = new Receiver(database, outbox, guard, started.sender, started.receiving, inbox, prefetch, marker);
 
         thread.start();
         try {

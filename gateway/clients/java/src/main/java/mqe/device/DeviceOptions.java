@@ -21,6 +21,8 @@ public final class DeviceOptions implements Cloneable {
     SSLSocketFactory tls;
     int timeoutMillis = 15_000;
     int pollSeconds = 30;
+    /** Whether the application has chosen that time. */
+    boolean hasPollSeconds;
     long backoffFirstMillis = 250;
     long backoffMaxMillis = 30_000;
     File downloadDirectory;
@@ -103,11 +105,12 @@ public final class DeviceOptions implements Cloneable {
     /**
      * Sets how long a poll waits for a message.
      *
-     * @param seconds the time, 30 by default
+     * @param seconds the time; by default 180 if the gateway has batches, and otherwise 30
      * @return these settings
      */
     public DeviceOptions pollSeconds(int seconds) {
         pollSeconds = (int) Syntax.range("the poll time", seconds, 1, 3_600);
+        hasPollSeconds = true;
         return this;
     }
 

@@ -13,18 +13,21 @@ final class Hold {
 
     private final Link link;
     private final String uid;
+    private final Runnable beforeWaiting;
     private boolean isExcused;
     private long failures;
     private int busyHandlers;
 
-    Hold(Link link, String uid) {
+    Hold(Link link, String uid, Runnable beforeWaiting) {
         this.link = link;
         this.uid = uid;
+        this.beforeWaiting = beforeWaiting;
     }
 
     /** Backs off after a failure of the device's storage. */
     boolean awaitStorage(Throwable cause) {
         excuse();
+        beforeWaiting.run();
         link.awaitStorage(cause, ++failures);
         return isStillDue();
     }
@@ -43,6 +46,7 @@ final class Hold {
     /** Waits for the delay that the handler has requested. */
     boolean awaitRetry(int seconds) {
         excuse();
+        beforeWaiting.run();
         failures = 0;
         busyHandlers = 0;
         link.pause("the handler retries " + uid + " after " + seconds + " s", TimeUnit.SECONDS.toMillis(seconds));

@@ -67,6 +67,18 @@ final class Inbox {
         return delivery;
     }
 
+    /** Returns whether no download has to be resumed or cleared away. */
+    boolean isIdle() throws StorageException {
+        return download == null && unfinished.isEmpty() && directory.digests().isEmpty();
+    }
+
+    /** Returns the delivery of a message that has its body. */
+    Delivery shortDelivery(Response response) throws IOException, StorageException {
+        Message message = parse(response);
+        String digest = DownloadDirectory.SHORT;
+        return new Delivery(options.bodyFiles ? new Message(response, null, directory.file(digest)) : message, digest, false);
+    }
+
     /** Fetches the properties that were too long for a header. Returns null if the gateway no longer has the message. */
     Message fetchProperties(Delivery delivery) throws IOException, DeviceException {
         String uid = delivery.message.uid();
@@ -202,8 +214,7 @@ final class Inbox {
                 return new Delivery(message, digest, false);
             }
             if (response.stream == null) {
-                Message whole = options.bodyFiles ? new Message(response, null, directory.file(digest)) : message;
-                return new Delivery(whole, digest, false);
+                return shortDelivery(response);
             }
             start(response, digest, requested);
             return null;

@@ -35,6 +35,7 @@ final class Link {
     private static final long RETRY_AFTER_SECONDS_MAX = 3_600;
     /** A sharded gateway answers 421 briefly while its proxy learns of a move. */
     private static final int MOVED_ROUNDS = 5;
+    private static final int LAST_REQUEST_MILLIS_MAX = 2_000;
 
     /** The headers of the requests about a delivery. */
     final Map<String, String> preferences;
@@ -49,6 +50,7 @@ final class Link {
     private boolean isAddressProven;
     /** Whether the response to the last probe had the header Mq-Gateway. */
     private boolean isGatewayMarked;
+    private boolean hasBatches;
     private String sentToken;
     private long failures;
     private int misdirections;
@@ -128,9 +130,15 @@ final class Link {
 
     /** Makes one request for a path below the device's URL, and returns only a response of the gateway. */
     Response request(String method, String path, Map<String, String> headers, byte[] body) throws IOException, DeviceException {
+        return request(method, path, headers, body, 0);
+    }
+
+    /** Like the other, for a response that may take {@code waitSeconds} longer. */
+    Response request(String method, String path, Map<String, String> headers, byte[] body, int waitSeconds)
+            throws IOException, DeviceException {
         probe();
         int drainSeconds = body == null ? 0 : Math.min(body.length, BUFFERED_BYTES_MAX) / DRAINED_BYTES_PER_SECOND;
-        Response response = exchange(method, devicePath(path), headers, body, drainSeconds);
+        Response response = exchange(method, devicePath(path), headers, body, waitSeconds + drainSeconds);
         if (response.status == 401 && body != null && !isGateways(response)) {
             response = confirmUnauthorized(response);
         }
@@ -153,12 +161,26 @@ final class Link {
         Response response = exchange("HEAD", "/v1/openapi.json", NO_HEADERS, null, 0);
         if (response.status == 200 && response.isJson()) {
             isGatewayMarked = response.isMarked();
+            hasBatches = response.header("Mq-Batches") != null;
             isAddressProven = true;
         } else if (response.isMarked() || (response.status == 503 && response.isJson())) {
             throw unexpected(response);
         } else {
             throw new IOException("the response is not the gateway's: " + response);
         }
+    }
+
+    /** Returns a link to the same node that is open even if this one is closed, and that waits only briefly. */
+    Link forLastRequest() {
+        Link last = new Link(options.copy().timeoutMillis(Math.min(options.timeoutMillis, LAST_REQUEST_MILLIS_MAX)), true);
+        last.address = address;
+        last.isAddressProven = isAddressProven;
+        last.isGatewayMarked = isGatewayMarked;
+        return last;
+    }
+
+    boolean hasBatches() {
+        return hasBatches;
     }
 
     boolean isGatewayOlder() {

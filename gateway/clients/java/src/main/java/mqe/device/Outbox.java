@@ -31,10 +31,15 @@ final class Outbox {
         add(1, messageId, Collections.singletonMap("Content-Type", "text/plain; charset=utf-8"), result.getBytes(StandardCharsets.UTF_8));
     }
 
-    /** Returns the entry to send next, or null. */
-    OutboxEntry first() throws StorageException {
-        List<OutboxEntry> entries = pending(1);
-        return entries.isEmpty() ? null : entries.get(0);
+    /** Returns the sizes of the entries to send next. */
+    List<Long> pendingSizes(int limit) throws StorageException {
+        String sql = "SELECT LENGTH(target) + LENGTH(headers) + COALESCE(LENGTH(body), 0) FROM mqe_outbox"
+                + " WHERE refusal IS NULL ORDER BY id LIMIT " + limit;
+        List<Long> sizes = new ArrayList<>();
+        for (Object[] row : database.read(() -> storage.query(sql))) {
+            sizes.add(Database.number(row[0]));
+        }
+        return sizes;
     }
 
     List<OutboxEntry> pending(int limit) throws StorageException {
@@ -62,13 +67,30 @@ final class Outbox {
         });
     }
 
-    /** Gives a put its number just before the first attempt, so that a put without one is known never to have been sent. */
-    long assignSequence(OutboxEntry entry) throws StorageException {
+    /**
+     * Gives puts their numbers just before the first attempt, so that a put without one is known never to have been sent.
+     * Returns the numbers of the entries that can be sent together, with 0 for a result.
+     */
+    List<Long> assignSequences(List<OutboxEntry> entries) throws StorageException {
         return database.write(() -> {
-            long sequence = Database.number(database.state("sequence")) + 1;
-            storage.execute("UPDATE mqe_state SET sequence = ?", sequence);
-            storage.execute("UPDATE mqe_outbox SET sequence = ? WHERE id = ?", sequence, entry.id());
-            return sequence;
+            List<Long> sequences = new ArrayList<>();
+            long last = Database.number(database.state("sequence"));
+            long lowest = Long.MAX_VALUE;
+            for (OutboxEntry entry : entries) {
+                long sequence = entry.isResult || entry.sequence != 0 ? entry.sequence : last + 1;
+                // A put that was set aside leaves a gap.
+                if (sequence - lowest >= Pace.PUTS_MAX) {
+                    break;
+                }
+                if (sequence != entry.sequence) {
+                    last = sequence;
+                    storage.execute("UPDATE mqe_state SET sequence = ?", sequence);
+                    storage.execute("UPDATE mqe_outbox SET sequence = ? WHERE id = ?", sequence, entry.id());
+                }
+                lowest = entry.isResult ? lowest : Math.min(lowest, sequence);
+                sequences.add(sequence);
+            }
+            return sequences;
         });
     }
 
@@ -79,9 +101,14 @@ final class Outbox {
         });
     }
 
-    void markSent(OutboxEntry entry) throws StorageException {
+    void markSent(List<OutboxEntry> entries) throws StorageException {
+        if (entries.isEmpty()) {
+            return;
+        }
         database.write(() -> {
-            storage.execute("DELETE FROM mqe_outbox WHERE id = ?", entry.id());
+            for (OutboxEntry entry : entries) {
+                storage.execute("DELETE FROM mqe_outbox WHERE id = ?", entry.id());
+            }
             return null;
         });
     }

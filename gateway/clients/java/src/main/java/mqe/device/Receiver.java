@@ -14,17 +14,20 @@ final class Receiver {
     private final Sender sender;
     private final Link link;
     private final Inbox inbox;
+    private final Prefetch prefetch;
     private final AttemptMarker marker;
 
     private enum State { NEW, HANDLED, WITHDRAWN }
 
-    Receiver(Database database, Outbox outbox, RestoreGuard guard, Sender sender, Link link, Inbox inbox, AttemptMarker marker) {
+    Receiver(Database database, Outbox outbox, RestoreGuard guard, Sender sender, Link link, Inbox inbox, Prefetch prefetch,
+            AttemptMarker marker) {
         this.database = database;
         this.outbox = outbox;
         this.guard = guard;
         this.sender = sender;
         this.link = link;
         this.inbox = inbox;
+        this.prefetch = prefetch;
         this.marker = marker;
     }
 
@@ -37,31 +40,48 @@ final class Receiver {
     }
 
     <E extends Exception> void run(Handler<E> handler) throws E, DeviceException, InterruptedException {
-        while (!link.isClosed()) {
-            if (Thread.interrupted()) {
-                throw new InterruptedException();
+        try {
+            while (!link.isClosed()) {
+                if (Thread.interrupted()) {
+                    throw new InterruptedException();
+                }
+                Inbox.Delivery single = link.retry(this::poll);
+                if (single != null) {
+                    process(single, handler, false);
+                }
+                Inbox.Delivery next = prefetch.next();
+                while (next != null && process(next, handler, true) && !Thread.currentThread().isInterrupted()) {
+                    next = prefetch.next();
+                }
+                prefetch.endBatch();
             }
-            Inbox.Delivery delivery = link.retry(this::poll);
-            if (delivery != null) {
-                process(delivery, handler);
-            }
+        } finally {
+            prefetch.settleBeforeExit();
         }
     }
 
+    /** Returns a message that has come on its own, or null. */
     private Inbox.Delivery poll() throws IOException, DeviceException {
+        // In a batch only the device's reports count towards the delivery limit.
+        if (marker.outlastsCrash() && prefetch.takesNextTurn()) {
+            reportFailedAttempt();
+            prefetch.fetch();
+            return null;
+        }
         guard.coverHandled(link);
         reportFailedAttempt();
         return inbox.next();
     }
 
-    private <E extends Exception> void process(Inbox.Delivery delivery, Handler<E> handler)
+    /** Returns whether the rest of the message's batch may follow. */
+    private <E extends Exception> boolean process(Inbox.Delivery delivery, Handler<E> handler, boolean isInBatch)
             throws E, DeviceException, InterruptedException {
         Message message = delivery.message;
-        Hold hold = new Hold(link, message.uid());
+        Hold hold = new Hold(link, message.uid(), prefetch::settleEarly);
         State state = state(message, hold);
         link.clearLocalTrouble();
         if (state == State.WITHDRAWN) {
-            return;
+            return false;
         }
 
         String refusal;
@@ -79,7 +99,7 @@ final class Receiver {
             if (ended == null) {
                 // A commit that seemed to fail may have added to the outbox.
                 sender.wake();
-                return;
+                return false;
             }
             refusal = ended.refusal();
         }
@@ -89,8 +109,14 @@ final class Receiver {
             inbox.discard(delivery.digest);
         }
         sender.wake();
+        if (isInBatch && refusal == null) {
+            prefetch.confirm(message);
+            return true;
+        }
+        prefetch.settleEarly();
         // Retry the settlement instead of polling again, which would count towards the delivery limit.
         link.retry(() -> settle(message.uid(), message.header("ETag"), refusal));
+        return false;
     }
 
     /**

@@ -44,6 +44,16 @@ final class Response {
         setHeaders(fields);
     }
 
+    /** Creates the response that an item of a batch stands for. */
+    Response(int status, Map<String, String> itemHeaders, byte[] body) {
+        this.status = status;
+        this.body = body;
+        stream = null;
+        isComplete = true;
+        isBodyHidden = false;
+        headers.putAll(itemHeaders);
+    }
+
     /** Reads a response. */
     Response(HttpURLConnection connection, Waiter waiter, int timeoutMillis) throws IOException {
         status = connection.getResponseCode();
@@ -56,6 +66,12 @@ final class Response {
             return;
         }
         stream = null;
+        if (status == 200 && Batch.MEDIA_TYPE.equals(header("Content-Type")) && number("Content-Length") < 0) {
+            // This is a long poll, which closing the device must end. A batch marks its own end.
+            body = readAll(connection.getInputStream(), waiter, connection.getReadTimeout());
+            isComplete = true;
+            return;
+        }
         body = readAll(status < 400 ? connection.getInputStream() : connection.getErrorStream());
         boolean hasNoBody = status == 204 || status == 401 || isBodyHidden;
         boolean isChunked = "chunked".equalsIgnoreCase(header("Transfer-Encoding"));
@@ -119,16 +135,31 @@ final class Response {
         return new String(body, 0, length, StandardCharsets.UTF_8).replaceAll("\\p{Cntrl}", " ");
     }
 
+    /** Leaves the stream open after a failure, because closing it would wait for the read. */
+    private static byte[] readAll(InputStream in, Waiter waiter, int timeoutMillis) throws IOException {
+        ByteArrayOutputStream bytes = new ByteArrayOutputStream();
+        byte[] buffer = new byte[8192];
+        for (int count = 0; count >= 0; count = waiter.await(() -> in.read(buffer), timeoutMillis)) {
+            append(bytes, buffer, count);
+        }
+        in.close();
+        return bytes.toByteArray();
+    }
+
+    private static void append(ByteArrayOutputStream bytes, byte[] buffer, int count) throws IOException {
+        if (bytes.size() + count > BODY_BYTES_MAX) {
+            throw new IOException("the response is longer than any message");
+        }
+        bytes.write(buffer, 0, count);
+    }
+
     private static byte[] readAll(InputStream stream) throws IOException {
         ByteArrayOutputStream bytes = new ByteArrayOutputStream();
         if (stream != null) {
             try (InputStream in = stream) {
                 byte[] buffer = new byte[8192];
                 for (int count = in.read(buffer); count >= 0; count = in.read(buffer)) {
-                    if (bytes.size() + count > BODY_BYTES_MAX) {
-                        throw new IOException("the response is longer than any message");
-                    }
-                    bytes.write(buffer, 0, count);
+                    append(bytes, buffer, count);
                 }
             }
         }

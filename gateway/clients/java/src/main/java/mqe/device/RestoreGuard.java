@@ -2,6 +2,8 @@ package mqe.device;
 
 import java.io.IOException;
 import java.net.ConnectException;
+import java.util.Arrays;
+import java.util.List;
 
 /**
  * Detects a restored or copied database.
@@ -15,12 +17,21 @@ final class RestoreGuard {
     /** How long an unanswered request may still reach the gateway, for example as a TCP retransmission. */
     private static final long IN_FLIGHT_MILLIS = 5 * 60_000;
     private static final long NOTHING = -1;
+    private static final long NUMBER_MAX = 0xFFFF_FFFFL;
+    /** The gateway responds with these before it advances its counter. */
+    private static final List<Integer> WITHOUT_EFFECT = Arrays.asList(400, 401, 403, 404, 405, 408, 413, 415, 421);
 
     private final Database database;
     private final Storage storage;
     // The highest ids in mqe_handled and mqe_outbox at the last checkpoint.
     private volatile long coveredUid = NOTHING;
     private volatile long coveredEntry = NOTHING;
+
+    /** A request that reserves a number. */
+    interface Reservation {
+        /** Makes the request. {@code expected} is the range of the number, as LOWEST-HIGHEST. */
+        Response request(String expected) throws IOException, DeviceException;
+    }
 
     RestoreGuard(Database database) {
         this.database = database;
@@ -42,6 +53,10 @@ final class RestoreGuard {
         cover(link, database.lastId("mqe_handled"), 0);
     }
 
+    boolean coversHandled() throws StorageException {
+        return database.lastId("mqe_handled") <= coveredUid;
+    }
+
     void coverEntry(Link link, OutboxEntry entry) throws IOException, DeviceException {
         cover(link, 0, entry.id());
     }
@@ -56,8 +71,12 @@ final class RestoreGuard {
         });
     }
 
+    long checkpoint(Link link) throws IOException, DeviceException {
+        return checkpoint(link, expected -> link.request("POST", "/incarnations", Link.NO_HEADERS, Link.NO_BODY)).number("Mq-Incarnation");
+    }
+
     /** Reserves a number and compares it with the database. Synchronized, because the numbers must be compared in order. */
-    synchronized long checkpoint(Link link) throws IOException, DeviceException {
+    synchronized Response checkpoint(Link link, Reservation reservation) throws IOException, DeviceException {
         requireNoEvidence();
         // Each unanswered request widens the accepted range by one, so do not spend any on a node that is down.
         link.probe();
@@ -67,15 +86,15 @@ final class RestoreGuard {
             storage.execute("INSERT INTO mqe_reservations (asked_ms) VALUES (?)", System.currentTimeMillis());
             return database.lastId("mqe_reservations");
         });
-        long number = reserve(link, request);
-        String evidence = database.write(() -> compare(request, number));
+        Response response = reserve(link, request, reservation);
+        String evidence = database.write(() -> compare(request, response.number("Mq-Incarnation")));
         if (evidence != null) {
             throw new RestoredDatabaseException(evidence);
         }
         coveredUid = uid;
         coveredEntry = entry;
         withdrawStop(link);
-        return number;
+        return response;
     }
 
     /** Records a detection, so that a restart does not clear it, and returns the exception to throw. */
@@ -134,10 +153,12 @@ final class RestoreGuard {
         }
     }
 
-    private long reserve(Link link, long request) throws IOException, DeviceException {
+    private Response reserve(Link link, long request, Reservation reservation) throws IOException, DeviceException {
+        long last = Database.number(database.state("last_reserved"));
+        long highest = last == 0 ? NUMBER_MAX : last + database.read(this::countReservations);
         Response response;
         try {
-            response = link.request("POST", "/incarnations", Link.NO_HEADERS, Link.NO_BODY);
+            response = reservation.request((last + 1) + "-" + highest);
         } catch (ConnectException e) {
             database.write(() -> forget(request));
             throw e;
@@ -147,11 +168,10 @@ final class RestoreGuard {
             }
             throw e;
         }
-        long number = response.number("Mq-Incarnation");
-        if (response.status == 201 && number > 0) {
-            return number;
+        if ((response.status < 300 || response.status == 412) && response.number("Mq-Incarnation") > 0) {
+            return response;
         }
-        if (response.status == 401 || response.status == 403 || response.status == 404 || response.status == 421) {
+        if (WITHOUT_EFFECT.contains(response.status)) {
             database.write(() -> forget(request));
         }
         throw link.unexpected(response);
@@ -160,7 +180,7 @@ final class RestoreGuard {
     /** Returns the evidence of a restore, or null if this database's own requests account for the number. */
     private String compare(long request, long number) throws StorageException {
         long last = Database.number(database.state("last_reserved"));
-        long highest = last + Database.number(storage.query("SELECT COUNT(*) FROM mqe_reservations").get(0)[0]);
+        long highest = last + countReservations();
         if (last != 0 && number > highest) {
             return record("the gateway issued incarnation " + number + " instead of at most " + highest);
         }
@@ -176,6 +196,10 @@ final class RestoreGuard {
         storage.execute("DELETE FROM mqe_reservations WHERE ABS(? - asked_ms) > ?", System.currentTimeMillis(), IN_FLIGHT_MILLIS);
         storage.execute("UPDATE mqe_state SET last_reserved = ?", number);
         return null;
+    }
+
+    private long countReservations() throws StorageException {
+        return Database.number(storage.query("SELECT COUNT(*) FROM mqe_reservations").get(0)[0]);
     }
 
     private void requireNoEvidence() throws DeviceException {

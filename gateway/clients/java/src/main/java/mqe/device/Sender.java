@@ -2,13 +2,16 @@ package mqe.device;
 
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Semaphore;
 import java.util.logging.Level;
 
-/** Sends the outbox in order, one entry at a time. */
+/** Sends the outbox in order, in batches if the gateway has them. */
 final class Sender {
     private static final byte[] APPLIED = "applied".getBytes(StandardCharsets.UTF_8);
 
@@ -16,14 +19,31 @@ final class Sender {
     private final Outbox outbox;
     private final RestoreGuard guard;
     private final Link link;
+    private final Exchanger exchanger;
     private final Semaphore wakeUps = new Semaphore(0);
     private long conflictingResult;
+
+    /** An entry on its way to the gateway. */
+    private static final class Attempt {
+        final OutboxEntry entry;
+        final Map<String, String> headers;
+
+        Attempt(OutboxEntry entry, long incarnation, long sequence) {
+            this.entry = entry;
+            headers = new LinkedHashMap<>(entry.headers);
+            if (!entry.isResult) {
+                headers.put("Mq-Incarnation", Long.toString(incarnation));
+                headers.put("Mq-Sequence", Long.toString(sequence));
+            }
+        }
+    }
 
     Sender(Database database, Outbox outbox, RestoreGuard guard, Link link) {
         this.database = database;
         this.outbox = outbox;
         this.guard = guard;
         this.link = link;
+        exchanger = new Exchanger(link);
     }
 
     /** Sends until the link is closed, or until the outbox is empty if {@code untilEmpty} is set. Returns whether it is empty. */
@@ -50,52 +70,97 @@ final class Sender {
     /** Returns false if the outbox is empty. */
     private boolean sendFirst() throws IOException, DeviceException {
         guard.coverStart(link);
-        OutboxEntry entry = outbox.first();
-        if (entry == null) {
+        List<Long> sizes = outbox.pendingSizes(exchanger.putsMax());
+        boolean isBatch = !sizes.isEmpty() && sizes.get(0) <= Pace.BYTES_MAX && exchanger.isUsable();
+        List<Attempt> attempts = begin(isBatch ? countThatFits(sizes) : 1);
+        if (attempts.isEmpty()) {
             return false;
         }
-        guard.coverEntry(link, entry);
-        Response response = entry.isResult ? postResult(entry) : postPut(entry);
-        if (response.status == (entry.isResult ? 204 : 201)) {
-            outbox.markSent(entry);
-        } else if (isRefusal(entry, response)) {
-            outbox.markRefused(entry, response.toString());
-            Link.LOG.log(Level.WARNING, "the gateway refused an entry for {0}, which Device.refused() lists: {1}",
-                    new Object[] {entry.target, response});
-        } else {
-            throw link.unexpected(response);
+        List<Response> responses = isBatch ? exchange(attempts) : Collections.singletonList(post(attempts.get(0)));
+        List<OutboxEntry> sent = new ArrayList<>();
+        try {
+            for (int i = 0; i < attempts.size(); i++) {
+                if (isAccepted(attempts.get(i), responses.get(i))) {
+                    sent.add(attempts.get(i).entry);
+                }
+            }
+        } finally {
+            outbox.markSent(sent);
         }
         return true;
     }
 
-    private Response postResult(OutboxEntry entry) throws IOException, DeviceException {
-        return link.request("POST", "/results/" + Syntax.encode(entry.target), entry.headers, entry.body());
+    private int countThatFits(List<Long> sizes) {
+        int count = 1;
+        for (long total = sizes.get(0); count < sizes.size() && total + sizes.get(count) <= exchanger.pace.bytes(); count++) {
+            total += sizes.get(count);
+        }
+        return count;
     }
 
-    private Response postPut(OutboxEntry entry) throws IOException, DeviceException {
-        long incarnation = Database.number(database.state("incarnation"));
-        boolean isFirstAttempt = incarnation == 0 || entry.sequence == 0;
-        if (incarnation == 0) {
-            incarnation = guard.startNumbering(link);
+    /** Numbers the oldest entries. A result needs no number, because repeating it changes nothing. */
+    private List<Attempt> begin(int count) throws IOException, DeviceException {
+        List<Attempt> attempts = new ArrayList<>();
+        List<OutboxEntry> entries = outbox.pending(count);
+        if (entries.isEmpty()) {
+            return attempts;
         }
-        long sequence = isFirstAttempt ? outbox.assignSequence(entry) : entry.sequence;
-        Map<String, String> headers = new LinkedHashMap<>(entry.headers);
-        headers.put("Mq-Incarnation", Long.toString(incarnation));
-        headers.put("Mq-Sequence", Long.toString(sequence));
-        Response response = link.request("POST", "/queues/" + Syntax.encode(entry.target), headers, entry.body);
-        if (response.status == 409) {
+        guard.coverEntry(link, entries.get(entries.size() - 1));
+        long incarnation = Database.number(database.state("incarnation"));
+        if (incarnation == 0 && (entries.size() > 1 || !entries.get(0).isResult)) {
+            guard.startNumbering(link);
+            return begin(count);
+        }
+        for (long sequence : outbox.assignSequences(entries)) {
+            attempts.add(new Attempt(entries.get(attempts.size()), incarnation, sequence));
+        }
+        return attempts;
+    }
+
+    private Response post(Attempt attempt) throws IOException, DeviceException {
+        OutboxEntry entry = attempt.entry;
+        return link.request("POST", (entry.isResult ? "/results/" : "/queues/") + Syntax.encode(entry.target), attempt.headers, entry.body);
+    }
+
+    private List<Response> exchange(List<Attempt> attempts) throws IOException, DeviceException {
+        Batch batch = new Batch();
+        for (Attempt attempt : attempts) {
+            Map<String, String> headers = new LinkedHashMap<>(attempt.headers);
+            headers.put(attempt.entry.isResult ? "mq-message-id" : "queue", attempt.entry.target);
+            batch.add(attempt.entry.isResult ? "result" : "put", headers, attempt.entry.body);
+        }
+        List<Response> outcomes = exchanger.items(exchanger.send(batch, false, null));
+        if (outcomes.size() != attempts.size()) {
+            throw new IOException("the batch has " + outcomes.size() + " outcomes for " + attempts.size() + " entries");
+        }
+        return outcomes;
+    }
+
+    /** Returns false for an entry that is refused for good, and throws for one that must be repeated. */
+    private boolean isAccepted(Attempt attempt, Response response) throws IOException, DeviceException {
+        OutboxEntry entry = attempt.entry;
+        if (response.status == 409 && !entry.isResult) {
             // A gateway that was itself restored also responds with 409. A checkpoint then discards the incarnation.
             guard.checkpoint(link);
             if (Database.number(database.state("incarnation")) != 0) {
                 throw guard.stop(response.toString());
             }
         }
-        // A genuine repeat is of the latest put, which the gateway can always verify.
+        // A genuine repeat is of the latest puts, which the gateway can always verify.
         String repeat = response.header("Mq-Repeat");
-        if (repeat != null && (isFirstAttempt || !repeat.equals("verified"))) {
-            throw guard.stop("the gateway already has put number " + sequence);
+        if (repeat != null && (entry.sequence == 0 || !repeat.equals("verified"))) {
+            throw guard.stop("the gateway already has put number " + attempt.headers.get("Mq-Sequence"));
         }
-        return response;
+        if (response.status == (entry.isResult ? 204 : 201)) {
+            return true;
+        }
+        if (!isRefusal(entry, response)) {
+            throw link.unexpected(response);
+        }
+        outbox.markRefused(entry, response.toString());
+        Link.LOG.log(Level.WARNING, "the gateway refused an entry for {0}, which Device.refused() lists: {1}",
+                new Object[] {entry.target, response});
+        return false;
     }
 
     private boolean isRefusal(OutboxEntry entry, Response response) {

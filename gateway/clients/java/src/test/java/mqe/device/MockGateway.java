@@ -43,6 +43,7 @@ final class MockGateway implements AutoCloseable {
     volatile int putBytesMax = 1 << 19;
     /** Omits the header Mq-Gateway, and the routes that came with it. */
     volatile boolean isOlder;
+    volatile boolean hasBatches;
     /** Ends each connection after one response, without notice, and so late that the client can send another request. */
     volatile boolean closesLate;
     volatile Observer observer = request -> { };
@@ -197,15 +198,19 @@ final class MockGateway implements AutoCloseable {
         if (always != null) {
             return always;
         }
-        long number = line.contains("/incarnations") ? counter.incrementAndGet() : 0;
+        boolean hasCheckpoint = request.headers.containsKey("Mq-Checkpoint");
+        long number = line.contains("/incarnations") || hasCheckpoint ? counter.incrementAndGet() : 0;
         for (Map.Entry<String, Queue<String>> script : scripts.entrySet()) {
             if (line.contains(script.getKey()) && !script.getValue().isEmpty()) {
                 String response = script.getValue().poll();
                 if (number != 0 && isPage(response)) {
                     counter.decrementAndGet();
                 }
-                return response;
+                return hasCheckpoint ? response.replaceFirst("\r\n", "\r\nMq-Incarnation: " + number + "\r\n") : response;
             }
+        }
+        if (line.contains("/exchange")) {
+            return line.contains("wait=") ? null : response(204, "", "Mq-Incarnation: " + number);
         }
         if (number != 0) {
             return response(201, "", "Mq-Incarnation: " + number);
@@ -214,7 +219,7 @@ final class MockGateway implements AutoCloseable {
             return response(200, "", "Mq-Uid: " + line.split("/")[5]);
         }
         if (line.startsWith("HEAD")) {
-            return response(200, "{}", JSON);
+            return response(200, "{}", hasBatches ? JSON + "\r\nMq-Batches: 1" : JSON);
         }
         if (line.endsWith("/failed") || line.endsWith("/stopped")) {
             return response(isOlder ? 404 : 204, "");
