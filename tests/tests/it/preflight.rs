@@ -144,6 +144,18 @@ fn warns_about_paths_that_are_not_persistent() {
     assert_eq!(Vec::from_iter(found.iter().map(|check| &check["fix"][0])), fixes, "{found:#?}");
 }
 
+#[test]
+fn distant_queue_manager_gets_advice_on_a_relay() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let distant =
+        integration_tests::delay::start_delay_proxy(hq.mq(), std::time::Duration::from_millis(6)).unwrap();
+    let gateway = remote::gateway_at(GATEWAY, distant, "", "");
+    let output = command(&gateway, &["sources", "test", "hq", "--config", "under-test.toml"]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.lines().any(|line| line.contains("round trip: ") && line.contains("A relay")), "{text}");
+}
+
 /// IBM MQ lets only privileged applications open a transmission queue for output.
 #[test]
 fn transmission_queue_is_not_opened_for_output() {

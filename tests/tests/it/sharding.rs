@@ -3,6 +3,7 @@
 mod failover;
 mod proxy;
 mod recovery;
+mod relay;
 mod resizing;
 mod undelivered;
 

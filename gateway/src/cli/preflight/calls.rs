@@ -4,7 +4,7 @@
 //! Test messages go only to the sync queue, under syncpoint. A unit of work is committed only after it has
 //! retrieved every message that it put, so nothing stays behind even if the connection breaks.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_client::{ClientError, GetResult};
@@ -24,6 +24,9 @@ pub(super) const PROBE: CorrelId = CorrelId(*b"MQE.PREFLIGHT.PROBE.....");
 const BODY: Bytes = Bytes::from_static(b"test");
 /// The wait interval of a waiting get.
 const WAIT: Duration = Duration::from_millis(100);
+const ROUND_TRIP_SAMPLES: usize = 5;
+/// The round trip from which a relay beside the queue manager is worth its cost.
+const DISTANT: Duration = Duration::from_millis(5);
 
 /// Puts and gets test messages on the sync queue.
 #[derive(Debug)]
@@ -75,6 +78,10 @@ impl Preflight<'_> {
             }
         };
         self.report_ok(check, "test messages were put, retrieved, backed out and committed");
+        // A broken connection fails the later checks.
+        if let Ok(time) = round_trip(&mut link).await {
+            self.report_ok("round trip", describe_round_trip(time));
+        }
         if self.settings.pipelined_gets {
             let outcome = probe.pipelined_gets(&mut link, handle).await;
             self.report_optimisation("pipelined gets", "pipelined_gets", outcome.map_err(Into::into));
@@ -118,6 +125,27 @@ impl Preflight<'_> {
             }
         }
     }
+}
+
+/// Returns the shortest time of a call that has nothing to do.
+async fn round_trip(link: &mut Link) -> Result<Duration, ClientError> {
+    let mut shortest = Duration::MAX;
+    for _ in 0..ROUND_TRIP_SAMPLES {
+        let began = Instant::now();
+        link.connection.back().await?;
+        shortest = shortest.min(began.elapsed());
+    }
+    Ok(shortest)
+}
+
+fn describe_round_trip(time: Duration) -> String {
+    let seconds = time.as_secs_f64();
+    let advice = if time < DISTANT { "" } else { "; for more, see \"A relay\" in the IBM MQ reference" };
+    format!(
+        "{:.1} ms, which allows at most {:.0} messages a second with plain gets{advice}",
+        seconds * 1e3,
+        1.0 / seconds
+    )
 }
 
 impl Probe {
