@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest import mock
 from urllib.parse import parse_qs
 
-from fake_gateway import LOSE_RESPONSE, TIMEOUT, DeviceTest, FakeGateway, Stall, page, response
+from fake_gateway import LOSE_REQUEST, LOSE_RESPONSE, TIMEOUT, DeviceTest, FakeGateway, Stall, page, response
 
 from mqe_device import Device, Reject, RestoredDatabaseError, Wait
 from mqe_device._batch import Item, decode, encode
@@ -35,12 +35,14 @@ class BatchGateway(FakeGateway):
         if "/exchange" not in line:
             return super().perform(line, headers, body)
         answer = {**BATCH, "Accept-Encoding": "gzip" if self.compresses else "identity"}
-        if headers["Mq-Checkpoint"]:
+        if headers["Mq-Checkpoint"] == "new":
             self.counter += 1
-            answer["Mq-Incarnation"] = self.counter
-            lowest, highest = map(int, headers["Mq-Checkpoint"].split("-"))
-            if not lowest <= self.counter <= highest:
-                return response(412, {"Mq-Incarnation": self.counter})
+        elif headers["Mq-Checkpoint"]:
+            highest = int(headers["Mq-Checkpoint"].split("-")[1])
+            if self.counter >= highest:
+                return response(412, {"Mq-Incarnation": self.counter + 1})
+            self.counter = highest
+        answer["Mq-Incarnation"] = self.counter
         items = decode(
             Response(200 if body else 204, {"content-encoding": headers["Content-Encoding"]}, body)
         )
@@ -106,7 +108,7 @@ class BatchTest(DeviceTest):
         self.device.flush(0)
         self.send(*map(str, range(70)))
         self.gateway.overrides["/exchange"] = [None, LOSE_RESPONSE]
-        while len(self.gateway.puts) < 64:
+        while len(self.gateway.puts) < 2:
             self.device.flush(0)
         self.open()
         self.assertTrue(self.device.flush(TIMEOUT))
@@ -157,6 +159,35 @@ class BatchTest(DeviceTest):
         self.open()
         self.assertRaises(RestoredDatabaseError, self.device.run, self.answer)
         self.assertEqual(self.gateway.bodies(), [b"a"])
+
+    def test_lost_requests_hide_no_later_restore(self):
+        self.add("ab")
+        self.gateway.overrides["/exchange"] = [None, LOSE_REQUEST, LOSE_REQUEST]
+        self.run_until("b")
+        self.gateway.counter += 1
+        self.open()
+        self.assertRaises(RestoredDatabaseError, self.device.run, self.answer)
+
+    def test_lost_return_is_repeated_while_the_handler_waits(self):
+        self.add("abc")
+        self.gateway.overrides["messages=0"] = [LOSE_REQUEST]
+
+        def handle(message):
+            if message.uid == "b" and not self.gateway.items("return"):
+                raise Wait(1)
+
+        with mock.patch("mqe_device._link.Backoff.wait"):
+            self.run_until("c", handle)
+        self.assertEqual([item.headers["mq-uid"] for item in self.gateway.items("return")], ["c"])
+
+    def test_only_one_put_is_repeated_while_its_queue_is_full(self):
+        self.send(*"abcd")
+        full = response(
+            200, {**BATCH, "Accept-Encoding": "gzip"}, encode([Item("outcome", {"index": 0, "status": 503})])
+        )
+        self.gateway.overrides["/exchange"] = [None, full]
+        self.assertTrue(self.device.flush(TIMEOUT))
+        self.assertEqual([len(batch) for batch in self.gateway.batches], [0, 1, 3])
 
     def test_put_from_another_connection_interrupts_a_long_poll(self):
         polling = Stall(b"HTTP/1.1 200 -\r\nMq-Gateway: 1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n\n\r\n")
@@ -213,5 +244,11 @@ class PaceTest(unittest.TestCase):
             pace.on_broken_exchange()
         self.assertEqual((pace.messages(), pace.puts(), pace.bytes()), (1, 1, 512))
         for _ in range(8):
-            pace.on_exchange(0.1)
+            pace.on_exchange(10_000, 0.1)
         self.assertEqual((pace.messages(), pace.puts()), (100, 64))
+
+    def test_narrow_link_gets_what_it_carries_in_two_seconds(self):
+        pace = Pace()
+        pace.on_exchange(300, 0.1)
+        pace.on_exchange(16_000, 4)
+        self.assertEqual(pace.bytes(), 8_000)

@@ -38,7 +38,11 @@ pub(crate) enum SessionCommand {
         subscriptions: Option<Box<SubscriptionUpdate>>,
     },
     /// Reserves an incarnation number for a device that chooses its own put sequence numbers.
-    Reserve { conn: ConnId, responder: oneshot::Sender<(Incarnation, Position)> },
+    Reserve {
+        conn: ConnId,
+        expected: Option<std::ops::RangeInclusive<Incarnation>>,
+        responder: oneshot::Sender<(Incarnation, Position)>,
+    },
     /// Selects the incarnation, and so the sequence numbering, for the next put. See
     /// [`mqe::area::Area::select_put_incarnation`].
     SetPutNumbering { conn: ConnId, reserved: Option<Incarnation>, responder: oneshot::Sender<bool> },
@@ -99,8 +103,14 @@ impl Devices {
                     &mut turn.area_effects,
                 );
             }
-            SessionCommand::Reserve { conn, responder } => {
-                if let Some(incarnation) = stores.area.reserve_incarnation(conn, &mut turn.batch) {
+            SessionCommand::Reserve { conn, expected, responder } => {
+                let reserved = match expected {
+                    Some(expected) => {
+                        stores.area.reserve_expected_incarnation(conn, expected, &mut turn.batch)
+                    }
+                    None => stores.area.reserve_incarnation(conn, &mut turn.batch),
+                };
+                if let Some(incarnation) = reserved {
                     reply(responder, (incarnation, storage.position(turn)));
                 }
             }

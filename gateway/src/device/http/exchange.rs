@@ -14,6 +14,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use hyper::body::Frame;
+use mqe::Incarnation;
 use mqe::area::SessionAction;
 use serde::Deserialize;
 
@@ -30,6 +31,8 @@ use crate::device::BLOCKING_DELIVERIES;
 use crate::device::core_connection::Refusal;
 
 const MESSAGES_MAX: u32 = 256;
+/// A checkpoint can skip this many numbers, and a device must not use them all up by mistake.
+const CHECKPOINT_SPAN_MAX: u32 = 100_000;
 const WAIT_MAX: Duration = Duration::from_secs(600);
 /// The longest silence in a poll, which is below the usual timeouts of proxies and address translation.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -74,9 +77,9 @@ pub(super) async fn exchange(
 
     let mut number = None;
     if let Some(expected) = checkpoint {
-        let reserved = device.reserve().await?.0;
-        number = Some([("mq-incarnation", reserved)]);
-        if !expected.contains(&reserved) {
+        let reserved = device.reserve(expected.clone()).await?;
+        number = Some([("mq-incarnation", reserved.0)]);
+        if expected.is_some_and(|expected| !expected.contains(&reserved)) {
             let text = "the number is outside Mq-Checkpoint, so the device or the gateway was restored; nothing else was done";
             return Ok(
                 (number, accepted, Problem::new(StatusCode::PRECONDITION_FAILED, text)).into_response()
@@ -100,13 +103,24 @@ impl From<BatchError> for Problem {
     }
 }
 
-fn parse_checkpoint(value: &HeaderValue) -> Result<RangeInclusive<u32>, Problem> {
+/// Returns `None` for a device that has no number yet.
+fn parse_checkpoint(value: &HeaderValue) -> Result<Option<RangeInclusive<Incarnation>>, Problem> {
+    if value == "new" {
+        return Ok(None);
+    }
     let range = value.to_str().ok().and_then(|text| {
         let (lowest, highest) = text.split_once('-')?;
-        Some(lowest.parse().ok()?..=highest.parse().ok()?)
+        let lowest: u32 = lowest.parse().ok()?;
+        let highest: u32 = highest.parse().ok()?;
+        (highest.checked_sub(lowest)? <= CHECKPOINT_SPAN_MAX)
+            .then_some(Incarnation(lowest)..=Incarnation(highest))
     });
-    let range = range.filter(|range| !range.is_empty());
-    range.ok_or_else(|| Problem::malformed("invalid header Mq-Checkpoint: expected LOWEST-HIGHEST"))
+    let invalid = || {
+        format!(
+            "invalid header Mq-Checkpoint: expected `new`, or LOWEST-HIGHEST at most {CHECKPOINT_SPAN_MAX} apart"
+        )
+    };
+    range.map(Some).ok_or_else(|| Problem::malformed(invalid()))
 }
 
 /// Adds the next messages to a batch, and returns the permit for their memory.

@@ -1,5 +1,6 @@
 //! The routes of the HTTP listener for devices, as `device-openapi.json` describes them.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -194,8 +195,13 @@ impl Device {
         Ok(())
     }
 
-    pub(super) async fn reserve(&self) -> Result<Incarnation, Refusal> {
-        let Reply::Reserved(incarnation) = self.call(Call::Reserve).await? else { return Err(unavailable()) };
+    pub(super) async fn reserve(
+        &self,
+        expected: Option<RangeInclusive<Incarnation>>,
+    ) -> Result<Incarnation, Refusal> {
+        let Reply::Reserved(incarnation) = self.call(Call::Reserve(expected)).await? else {
+            return Err(unavailable());
+        };
         Ok(incarnation)
     }
 
@@ -308,7 +314,7 @@ async fn release(
 }
 
 async fn reserve(device: Device) -> Result<Response, Problem> {
-    let Incarnation(number) = device.reserve().await?;
+    let Incarnation(number) = device.reserve(None).await?;
     Ok((StatusCode::CREATED, [("mq-incarnation", number)], Json(json!({ "incarnation": number })))
         .into_response())
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -40,8 +41,8 @@ pub(super) enum Call {
     /// Confirms, releases or returns delivered messages.
     Apply(Vec<SessionAction>),
     Reject(Uid, Reason),
-    /// Reserves an incarnation.
-    Reserve,
+    /// Reserves an incarnation, for a checkpoint within a range.
+    Reserve(Option<RangeInclusive<Incarnation>>),
     /// Puts messages, at most as many as the credit. If an incarnation is given, the device has chosen the sequence numbers.
     Puts(Vec<Put>, Option<Incarnation>),
 }
@@ -314,8 +315,9 @@ impl Session<'_> {
                 }));
                 return Ok(());
             }
-            Call::Reserve => {
-                let reserve = |reply| Command::Session(SessionCommand::Reserve { conn, responder: reply });
+            Call::Reserve(expected) => {
+                let reserve =
+                    |reply| Command::Session(SessionCommand::Reserve { conn, expected, responder: reply });
                 let (incarnation, after_durable) = core_conn.core.call(Lane::Control, reserve).await?;
                 core_conn.wait_durable(Some(after_durable)).await?;
                 let _ = responder.send(Ok(Reply::Reserved(incarnation)));

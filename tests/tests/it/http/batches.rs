@@ -174,7 +174,7 @@ fn unexpected_checkpoint_does_nothing_else() {
     send(&service, "DEV_1", &["order"]);
     let batch = exchange(&service, "", &[]);
     let body = [confirm(&batch[0]), put("DEV.QUEUE.1", 1, "sale"), END.to_owned()].concat();
-    for (range, status, number) in [("2-2", 412, "3"), ("5-9", 412, "4"), ("4-5", 200, "5")] {
+    for (range, status, number) in [("2-2", 412, "3"), ("5-9", 412, "3"), ("4-6", 200, "6")] {
         assert_eq!(get_next_message(&service).body, "order");
         assert!(drain(&service, "DEV.QUEUE.1").is_empty());
         let response = call(&service, "POST exchange", &[&format!("Mq-Checkpoint: {range}")], &body);
@@ -182,6 +182,27 @@ fn unexpected_checkpoint_does_nothing_else() {
     }
     assert_eq!(get_next_message(&service).status, 204);
     assert_eq!(drain(&service, "DEV.QUEUE.1"), ["sale"]);
+}
+
+#[test]
+fn checkpoint_that_arrives_after_a_later_one_has_no_effect() {
+    let service = start("");
+    for (range, status, number) in
+        [("new", 204, "2"), ("3-5", 204, "5"), ("3-3", 412, "6"), ("6-6", 204, "6")]
+    {
+        let response = call(&service, "POST exchange", &[&format!("Mq-Checkpoint: {range}")], "");
+        assert_eq!((response.status, response.header("mq-incarnation")), (status, number));
+    }
+}
+
+#[test]
+fn device_that_stays_away_loses_only_the_first_message_of_its_batch() {
+    let mut service = start("[devices]\nin_doubt_seconds_max = 1\n");
+    send(&service, "DEV_1", &["1", "2", "3"]);
+    assert_eq!(exchange(&service, "", &[]).len(), 3);
+    kill_and_restart(&mut service);
+    assert_eq!(dead_letters(&service, 1)[0], (Reason::OUTCOME_PENDING, "1".into()));
+    assert_eq!(values(&exchange(&service, "", &[]), "data"), ["2", "3"]);
 }
 
 #[test]

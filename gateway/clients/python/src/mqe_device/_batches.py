@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -9,9 +10,9 @@ from dataclasses import dataclass, field
 from ._batch import Item, compress, decode, encode
 from ._checkpoints import Checkpoints
 from ._directory import SHORT
-from ._exchange import ForeignPage, Interrupted, Response, Unavailable
+from ._exchange import Interrupted, Response, Unavailable
 from ._inbox import Delivery
-from ._link import Link
+from ._link import AVOIDANCE_SECONDS, Link
 from ._messages import Put, parse_message
 from ._outbox import Outbox, PutAttempt
 from ._pace import BYTES_MAX, Pace
@@ -19,8 +20,8 @@ from ._storage_errors import database_outages
 from ._store import Store
 
 LONG_POLL_SECONDS = 180
-# How long the device does without the route or the long poll that something on its way has refused.
-AVOIDANCE_SECONDS = 600
+# The size of a message besides its data, as the gateway counts it.
+ITEM_BYTES = 300
 
 
 @dataclass
@@ -53,19 +54,15 @@ class Batches:
         self._confirmations: list[Item] = []
         self._returns: list[Item] = []
         self._may_compress: bool | None = None
-        self._route_avoided_until = 0.0
+        self._has_held_put = False
         self._long_poll_avoided_until = 0.0
-
-    def are_usable(self) -> bool:
-        """Return False if the node that was last reached has no batches."""
-        return self._link.has_batches and time.monotonic() >= self._route_avoided_until
 
     def has_settlements(self) -> bool:
         return bool(self._confirmations or self._returns)
 
     @database_outages()
     def can_send_next_put(self) -> bool:
-        return self.are_usable() and all(
+        return self._link.has_batches() and all(
             size <= BYTES_MAX for size in self._store.waiting_put_sizes(1).values()
         )
 
@@ -81,21 +78,24 @@ class Batches:
         self._returns = []
 
     @database_outages()
-    def exchange(self, *, sends: bool, has_put: Callable[[], bool] | None = None) -> Received:
-        """Settle, and with `sends` put. With `has_put` also fetch, and wait until that returns True."""
+    def exchange(self, *, sends: bool, until_put: Callable[[], float] | None = None) -> Received:
+        """Settle, and with `sends` put. With `until_put` also fetch, and wait no longer than that says."""
         self._link.connect()
-        if not self.are_usable():
+        if not self._link.has_batches():
             return Received()
         attempts = self._outbox.begin(self._next_puts()) if sends else []
         items = [*map(_put_item, attempts), *self._confirmations, *self._returns]
-        if self._checkpoints.is_due(attempts[-1].put.id if attempts else 0):
+        is_checkpoint_due = self._checkpoints.is_due(attempts[-1].put.id if attempts else 0)
+        is_poll = not items and not is_checkpoint_due
+        began = time.monotonic()
+        if is_checkpoint_due:
             response = self._checkpoints.take_with(
-                lambda expected: self._send(items, has_put is not None, expected)
+                lambda expected: self._send(items, until_put is not None, expected)
             )
         elif items:
-            response = self._send(items, has_put is not None, None)
-        elif has_put is not None:
-            response = self._poll(has_put)
+            response = self._send(items, until_put is not None, None)
+        elif until_put is not None:
+            response = self._poll(until_put)
         else:
             return Received()
         if response.status not in (200, 204):
@@ -104,8 +104,14 @@ class Batches:
         received = decode(response)
         self._confirmations = []
         self._returns = []
+        messages = [item for item in received if item.kind == "message"]
+        # The lifetimes in a long response have run while it was on its way.
+        sent = began if len(messages) > 1 else time.monotonic()
+        size = sum(len(item.data) + ITEM_BYTES for item in [*items, *received])
+        if not is_poll:
+            self.pace.on_exchange(size, time.monotonic() - began)
         return Received(
-            [_delivery(item) for item in received if item.kind == "message"],
+            [_delivery(item, sent) for item in messages],
             any(item.kind == "download" for item in received),
             self._finish_puts(attempts, received),
         )
@@ -116,8 +122,8 @@ class Batches:
             return []
         count = 0
         total = 0
-        # The first response says whether later batches may be compressed.
-        limit = 1 if self._may_compress is None else self.pace.puts()
+        # The first response says whether later batches may be compressed. Nothing passes a held put.
+        limit = 1 if self._may_compress is None or self._has_held_put else self.pace.puts()
         for size in self._store.waiting_put_sizes(limit).values():
             total += size
             if total > (self.pace.bytes() if count else BYTES_MAX):
@@ -132,7 +138,9 @@ class Batches:
             with database_outages():
                 self._outbox.finish(outcomes)
         except Unavailable as failure:
+            self._has_held_put = True
             return failure
+        self._has_held_put &= not attempts
         return None
 
     def _send(self, items: list[Item], fetches: bool, checkpoint: str | None) -> Response:
@@ -142,48 +150,34 @@ class Batches:
             headers["Content-Encoding"] = "gzip"
             body = compressed
         query = f"messages={self.pace.messages()}&bytes={self.pace.bytes()}" if fetches else "messages=0"
-        began = time.monotonic()
         try:
-            response = self._request(query, headers, body)
+            response = self._link.exchange(query, headers, body)
         except Unavailable:
             self.pace.on_broken_exchange()
             raise
         if "accept-encoding" in response.headers:
             self._may_compress = response.headers["accept-encoding"] == "gzip"
-        if response.status in (200, 204):
-            self.pace.on_exchange(time.monotonic() - began)
-        elif response.status == 408:
+        if response.status == 408:
             self.pace.on_broken_exchange()
         return response
 
-    def _poll(self, has_put: Callable[[], bool]) -> Response:
+    def _poll(self, until_put: Callable[[], float]) -> Response:
         began = time.monotonic()
         seconds = (
             self._short_poll_seconds if began < self._long_poll_avoided_until else self._long_poll_seconds
         )
+        seconds = math.ceil(min(seconds, until_put()))
+        # An interruption costs a connection, so a put that is known to be due soon waits for the poll's end.
+        may_be_interrupted = until_put() == math.inf
         try:
             # The gateway cannot know whether the device is still there, so it gets only one message.
-            return self._request(f"messages=1&wait={seconds}", {}, b"", has_put)
+            return self._link.exchange(
+                f"messages=1&wait={seconds}", {}, b"", lambda: may_be_interrupted and until_put() == 0
+            )
         except Unavailable as error:
             if not isinstance(error, Interrupted) and time.monotonic() > began + self._short_poll_seconds:
                 self._long_poll_avoided_until = time.monotonic() + AVOIDANCE_SECONDS
             raise
-
-    def _request(
-        self, query: str, headers: dict[str, str], body: bytes, interrupts: Callable[[], bool] | None = None
-    ) -> Response:
-        try:
-            response = self._link.request(
-                "POST", f"/exchange?{query}", {"Accept-Encoding": "gzip", **headers}, body, interrupts
-            )
-        except ForeignPage as page:
-            # A firewall may know only the older routes.
-            if not page.may_have_arrived:
-                self._route_avoided_until = time.monotonic() + AVOIDANCE_SECONDS
-            raise
-        if response.status in (400, 404, 405, 413):
-            self._route_avoided_until = time.monotonic() + AVOIDANCE_SECONDS
-        return response
 
 
 def _put_item(attempt: PutAttempt) -> Item:
@@ -198,5 +192,6 @@ def _response(outcome: Item | None) -> Response:
     return Response(int(outcome.headers["status"]), outcome.headers, outcome.data)
 
 
-def _delivery(item: Item) -> Delivery:
-    return Delivery(parse_message(item.headers, item.data), item.headers["etag"], SHORT, is_corrupt=False)
+def _delivery(item: Item, sent: float) -> Delivery:
+    message = parse_message(item.headers, item.data)
+    return Delivery(message, item.headers["etag"], SHORT, is_corrupt=False, received=sent)

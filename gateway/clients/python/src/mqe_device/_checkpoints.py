@@ -49,18 +49,18 @@ class Checkpoints:
             self.take()
 
     def take(self) -> None:
-        self.take_with(lambda _: self._link.request("POST", "/incarnations"))
+        self.take_with(self._reserve)
 
     @database_outages()
     def take_with(self, request: Callable[[str], Response]) -> Response:
-        """Take one with a request that reserves a number. It gets the expected range, as LOWEST-HIGHEST."""
+        """Take one with a request that reserves a number. It gets the value for Mq-Checkpoint."""
         last_put = self._store.last_put_id()
         counter = self.state().counter
         # Connect first, because every recorded request that gets no response weakens the comparison.
         self._link.connect()
         requests = self._store.begin_reservation(time.time())
         try:
-            response = request(f"1-{2**32 - 1}" if counter is None else f"{counter + 1}-{counter + requests}")
+            response = request("new" if counter is None else f"{counter + 1}-{counter + requests}")
         except DeviceError:
             self._store.cancel_reservation()
             raise
@@ -81,6 +81,11 @@ class Checkpoints:
         self._is_current = True
         self._last_put = last_put
         return response
+
+    def _reserve(self, expected: str) -> Response:
+        if self._link.has_batches():
+            return self._link.exchange("messages=0", {"Mq-Checkpoint": expected})
+        return self._link.request("POST", "/incarnations")
 
     def _report_acceptance(self) -> None:
         if self._store.has_unreported_acceptance():

@@ -41,6 +41,8 @@ from ._store import Store
 
 BACKOFF_FIRST_SECONDS = 0.1
 POLL_SECONDS = 5
+# How long a device that has been stopped waits for the gateway, to confirm its last batch.
+LAST_REQUEST_SECONDS = 2.0
 # The number of puts between two polls, so that a long outbox does not hold up receiving.
 PUTS_PER_TURN = 64
 # The longest sleep, after which the device checks for `stop` and for puts from other connections.
@@ -192,10 +194,10 @@ class Device:
         check_handler(handler)
         while not self._inbox.is_stopped:
             if not self._can_receive_batch() or self._receive_batch(handler).has_download:
+                self._settle_between_calls(math.inf)
                 self.receive(handler, self._poll_seconds)
-        if self._batches.has_settlements() and self._receiving.remaining() == 0:
-            with self._operation():
-                self._settle_batch()
+        if self._receiving.remaining() == 0:
+            self._settle_between_calls(LAST_REQUEST_SECONDS)
 
     def receive(self, handler: Callable[[Message], object], timeout: float | None = None) -> bool:
         """Pass the next message to `handler`, and send the outbox before and afterwards.
@@ -210,7 +212,6 @@ class Device:
         check_handler(handler)
         deadline = _deadline(timeout)
         with self._operation():
-            self._batches.forget_return()
             # A confirmation from an earlier call would otherwise use up a short timeout.
             self._settle()
             while not self._inbox.is_stopped:
@@ -333,7 +334,7 @@ class Device:
     def _can_receive_batch(self) -> bool:
         # In a batch only the device's reports count towards the delivery limit.
         can_report = self._attempt.outlasts_crash
-        return can_report and self._batches.are_usable() and self._held is None and self._inbox.is_idle()
+        return can_report and self._link.has_batches() and self._held is None and self._inbox.is_idle()
 
     def _receive_batch(self, handler: Callable[[Message], object]) -> Received:
         with self._operation():
@@ -349,7 +350,7 @@ class Device:
                 with suppress(DeviceError):
                     self._settle_batch()
                 raise
-            if not is_whole_batch or received.has_download:
+            if not is_whole_batch or (received.deliveries and self._inbox.is_stopped):
                 self._settle_batch()
             return received
 
@@ -383,6 +384,11 @@ class Device:
             if rest and not any(self._store.is_handled(delivery.message.uid) for delivery in rest):
                 self._batches.give_back(rest[0])
 
+    def _settle_between_calls(self, seconds_max: float) -> None:
+        if self._batches.has_settlements() and self._link.has_batches():
+            with self._operation(), self._link.waiting_at_most(seconds_max):
+                self._settle_batch()
+
     def _settle_batch(self) -> None:
         """Tell the gateway what has become of a batch, without fetching another."""
         if self._batches.has_settlements():
@@ -390,16 +396,23 @@ class Device:
         self._settle()
 
     def _exchange(self, *, fetches: bool) -> Received:
+        sends = False
         try:
             if self._until_next_put() == 0 and not self._batches.can_send_next_put():
                 self._send_some()
             if fetches:
                 self._report_failed_attempt()
             sends = self._until_next_put() == 0
-            has_put = (lambda: self._inbox.is_stopped or self._until_next_put() == 0) if fetches else None
-            received = self._batches.exchange(sends=sends, has_put=has_put)
+            received = self._batches.exchange(
+                sends=sends, until_put=self._until_next_put if fetches else None
+            )
+        except Interrupted:
+            received = Received()
         except Unavailable as error:
-            if not self._inbox.is_stopped and not isinstance(error, Interrupted) and self._held is None:
+            # A put that the link never passes must not delay receiving, so the next exchange has none.
+            if sends:
+                _postpone(self._sending, "send", error)
+            elif not self._inbox.is_stopped and self._held is None:
                 _postpone(self._receiving, "receive", error)
             return Received()
         if sends:
@@ -419,6 +432,7 @@ class Device:
             self._checkpoints.take_if_due()
             self._report_failed_attempt()
             wait = min(self._poll_seconds, self._until_next_put(), max(0.0, deadline - time.monotonic()))
+            self._batches.forget_return()
             delivery = self._inbox.next(math.ceil(wait))
         except Unavailable as error:
             if not self._inbox.is_stopped:
@@ -537,7 +551,7 @@ class Device:
             try:
                 if self._batches.can_send_next_put():
                     self._on_puts_sent(self._batches.exchange(sends=True))
-                    if self._batches.are_usable():
+                    if self._link.has_batches():
                         return
                 else:
                     self._outbox.send_next()

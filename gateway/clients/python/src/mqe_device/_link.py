@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import base64
+import math
 import random
 import re
 import ssl
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from http.client import HTTPConnection, HTTPSConnection
 from urllib.parse import quote, unquote, urlsplit
 
@@ -30,6 +31,8 @@ CONNECT_SECONDS = 10.0
 RESPONSE_SECONDS = 45.0
 # The proxy of a sharded gateway can misdirect a request while the device moves between members.
 MISDIRECTIONS_MAX = 5
+# How long the device does without the batches or the long poll that something on its way has refused.
+AVOIDANCE_SECONDS = 600
 
 _DEVICE_ID = re.compile(r"[A-Za-z0-9._%:-]{1,48}")
 _URL = re.compile(r"https?://([\w-]{1,63}(\.[\w-]{1,63})*\.?|\[[0-9A-Fa-f:.]+\])(:\d+)?(/[\w./~%-]*)?", re.A)
@@ -90,7 +93,9 @@ class Link:
         # Whether the current node marks its responses.
         self._is_marked = False
         # Whether the node that was last reached has batches, which is assumed until one is.
-        self.has_batches = True
+        self._has_batches = True
+        self._batches_avoided_until = -math.inf
+        self._seconds_max = math.inf
         self._connection: HTTPConnection | None = None
         # The connection of the latest stream from the current node.
         self._lent: HTTPConnection | None = None
@@ -176,6 +181,38 @@ class Link:
             )
         return response
 
+    def has_batches(self) -> bool:
+        return self._has_batches and time.monotonic() >= self._batches_avoided_until
+
+    def exchange(
+        self,
+        query: str,
+        headers: Mapping[str, str],
+        body: bytes = b"",
+        interrupts: Callable[[], bool] | None = None,
+    ) -> Response:
+        """Send a batch. If that is refused, `has_batches` is False for a while."""
+        try:
+            response = self.request(
+                "POST", f"/exchange?{query}", {"Accept-Encoding": "gzip", **headers}, body, interrupts
+            )
+        except ForeignPage as page:
+            # A firewall may know only the older routes.
+            if not page.may_have_arrived:
+                self._batches_avoided_until = time.monotonic() + AVOIDANCE_SECONDS
+            raise
+        if response.status in (400, 404, 405, 413):
+            self._batches_avoided_until = time.monotonic() + AVOIDANCE_SECONDS
+        return response
+
+    @contextmanager
+    def waiting_at_most(self, seconds: float) -> Iterator[None]:
+        self._seconds_max = seconds
+        try:
+            yield
+        finally:
+            self._seconds_max = math.inf
+
     def notify(self, path: str, text: str = "", attempts: int = 1) -> None:
         """Send a report that may be lost, and that an older gateway does not know."""
         for _ in range(attempts):
@@ -216,10 +253,11 @@ class Link:
 
     def _open(self, address: str) -> HTTPConnection:
         host = urlsplit(address).netloc
+        timeout = min(CONNECT_SECONDS, self._seconds_max)
         if self._tls is None:
-            connection = HTTPConnection(self._proxy or host, timeout=CONNECT_SECONDS)
+            connection = HTTPConnection(self._proxy or host, timeout=timeout)
         else:
-            connection = HTTPSConnection(self._proxy or host, timeout=CONNECT_SECONDS, context=self._tls)
+            connection = HTTPSConnection(self._proxy or host, timeout=timeout, context=self._tls)
             if self._proxy:
                 connection.set_tunnel(host, headers=self._proxy_headers)
         if self._is_forwarded and self._is_proven:
@@ -233,7 +271,7 @@ class Link:
             connection.close()
             raise
         self._is_marked = "mq-gateway" in response.headers
-        self.has_batches = "mq-batches" in response.headers
+        self._has_batches = "mq-batches" in response.headers
         self._is_proven = True
         if self._is_forwarded:
             connection.close()
@@ -252,7 +290,7 @@ class Link:
         if self._is_forwarded:
             prefix = self._addresses[0]
             headers = {**headers, **self._proxy_headers}
-        timeout = CONNECT_SECONDS if method == "HEAD" else RESPONSE_SECONDS
+        timeout = min(CONNECT_SECONDS if method == "HEAD" else RESPONSE_SECONDS, self._seconds_max)
         return exchange(connection, method, prefix + path, headers, body, timeout, interrupts)
 
 

@@ -11,6 +11,8 @@
 //! [`Area::put_in_unit_with_entry`] instead. The put history then records the outbox entry, so that a
 //! repeated put also waits for [`Area::on_outbox_entries_completed`].
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use mq_wire::Reason;
 use store::{Batch, Commit, Id};
@@ -196,6 +198,25 @@ impl Area {
     pub fn reserve_incarnation(&mut self, conn: ConnId, batch: &mut Batch) -> Option<Incarnation> {
         let number = self.sessions.number_of(conn)?;
         let reserved = Incarnation(self.registry.device(number).highest_incarnation.0.checked_add(1)?);
+        self.exchange().update_device(number, batch, |device| device.highest_incarnation = reserved);
+        Some(reserved)
+    }
+
+    /// Reserves the highest number of `expected` if the next one is in that range, so that the device's earlier requests with
+    /// lower ranges have no effect if they still arrive. A next number above the range is returned without being reserved.
+    #[doc(hidden)]
+    pub fn reserve_expected_incarnation(
+        &mut self,
+        conn: ConnId,
+        expected: RangeInclusive<Incarnation>,
+        batch: &mut Batch,
+    ) -> Option<Incarnation> {
+        let number = self.sessions.number_of(conn)?;
+        let next = Incarnation(self.registry.device(number).highest_incarnation.0.checked_add(1)?);
+        if next > *expected.end() {
+            return Some(next);
+        }
+        let reserved = if expected.contains(&next) { *expected.end() } else { next };
         self.exchange().update_device(number, batch, |device| device.highest_incarnation = reserved);
         Some(reserved)
     }

@@ -50,6 +50,7 @@ impl Exchange<'_> {
             && forced < STEP_MAX
         {
             if !self.registry[number].is_held() {
+                self.spare_rest_of_batch(number, now);
                 forced += self.messages.remove_overdue(now, &self.registry[number], batch, self.notices);
             }
             // A rejected message may have freed in-doubt capacity in `finish_reject`, which cannot add to the

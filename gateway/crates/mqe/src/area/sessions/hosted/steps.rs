@@ -12,6 +12,7 @@ use super::wills::WillId;
 use crate::area::common::{AreaEffect, DeviceNumber, NoticeKind, Protocol, keys};
 use crate::area::messages::{Outcome, Transaction};
 use crate::area::sessions::deliver::Window;
+use crate::area::sessions::downloads::HTTP_DOWNLOAD_BYTES;
 use crate::area::sessions::link::{Link, WaitingGet};
 use crate::area::sessions::{Exchange, Sessions};
 use crate::frame::{ErrorCode, Frame, Refusal, RejectOutcome};
@@ -305,6 +306,22 @@ impl Exchange<'_> {
             ));
         }
         repeats.len() as u32
+    }
+
+    /// Restarts the time in doubt of the overdue messages behind the first of an HTTP batch. A device that was switched off would
+    /// otherwise lose all of them, and not just the one that it was handling.
+    pub(crate) fn spare_rest_of_batch(&mut self, number: DeviceNumber, now: Now) {
+        let session =
+            self.sessions.session(number).filter(|session| session.receiver == Some(Protocol::Http));
+        for slot in session.into_iter().flat_map(|session| session.slots.iter().skip(1)) {
+            let Some(doubt) = self.messages.mailbox(number).doubt(slot.id) else { continue };
+            // An overtaken download is in no batch.
+            if doubt.deadline.is_some_and(|at| at <= now.instant)
+                && doubt.entry.length() <= HTTP_DOWNLOAD_BYTES
+            {
+                self.messages.restart_deadline(now, &self.registry[number], slot.id);
+            }
+        }
     }
 
     pub(crate) fn select_put_incarnation(

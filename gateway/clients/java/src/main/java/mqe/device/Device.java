@@ -290,6 +290,7 @@ public final class Device implements Closeable {
             inbox.close();
             started.stopTransfers();
             join(thread);
+            prefetch.settleBeforeExit();
         }
         rethrowFailure(sending);
     }

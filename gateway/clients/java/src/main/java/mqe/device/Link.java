@@ -23,6 +23,8 @@ final class Link {
     static final Logger LOG = Logger.getLogger("mqe.device");
     static final Map<String, String> NO_HEADERS = Collections.emptyMap();
     static final byte[] NO_BODY = new byte[0];
+    /** How long the device does without the batches or the long poll that something on its way has refused. */
+    static final long AVOIDANCE_NANOS = TimeUnit.MINUTES.toNanos(10);
 
     /** A device that has stopped makes no later request, so a broken link must not lose its report. */
     private static final int REPORT_ROUNDS = 3;
@@ -51,6 +53,7 @@ final class Link {
     /** Whether the response to the last probe had the header Mq-Gateway. */
     private boolean isGatewayMarked;
     private boolean hasBatches;
+    private long batchesAvoidedUntil = System.nanoTime();
     private String sentToken;
     private long failures;
     private int misdirections;
@@ -179,8 +182,30 @@ final class Link {
         return last;
     }
 
-    boolean hasBatches() {
-        return hasBatches;
+    boolean hasBatches() throws IOException, DeviceException {
+        probe();
+        return hasBatches && System.nanoTime() - batchesAvoidedUntil >= 0;
+    }
+
+    /** Sends a batch. If that is refused, {@link #hasBatches} is false for a while. */
+    Response exchangeBatch(String query, Map<String, String> headers, byte[] body, int waitSeconds) throws IOException, DeviceException {
+        Map<String, String> all = new HashMap<>(headers);
+        all.put("Accept-Encoding", "gzip");
+        all.put("Content-Type", Batch.MEDIA_TYPE);
+        Response response;
+        try {
+            response = request("POST", "/exchange?" + query, all, body, waitSeconds);
+        } catch (ForeignResponseException e) {
+            // A firewall may know only the older routes.
+            if (e.wasIntercepted) {
+                batchesAvoidedUntil = System.nanoTime() + AVOIDANCE_NANOS;
+            }
+            throw e;
+        }
+        if (response.status == 400 || response.status == 404 || response.status == 405 || response.status == 413) {
+            batchesAvoidedUntil = System.nanoTime() + AVOIDANCE_NANOS;
+        }
+        return response;
     }
 
     boolean isGatewayOlder() {
@@ -382,7 +407,9 @@ final class Link {
     }
 
     private Response transfer(HttpURLConnection connection, byte[] body) throws IOException {
-        boolean expectsContinue = body != null && body.length > EXPECT_BYTES;
+        // The gateway reads any batch to its end, and some proxies delay "100 Continue" by seconds.
+        boolean isBatch = Batch.MEDIA_TYPE.equals(connection.getRequestProperty("Content-Type"));
+        boolean expectsContinue = body != null && body.length > EXPECT_BYTES && !isBatch;
         if (body != null) {
             // Streaming prevents silent repeats of a POST, which would look like the work of a copy of this database.
             connection.setFixedLengthStreamingMode(body.length);

@@ -15,9 +15,15 @@ final class Pace {
     private static final long HOLD_NANOS_MAX = TimeUnit.SECONDS.toNanos(10);
     /** The handlers of a batch may take this many times as long as its exchange. */
     private static final int HOLD_EXCHANGES = 4;
+    /** Puts and urgent messages wait for an exchange, so it should take no longer, or four round trips. */
+    private static final long EXCHANGE_NANOS = TimeUnit.SECONDS.toNanos(2);
+    private static final int EXCHANGE_ROUND_TRIPS = 4;
+    private static final int FIRST_BYTES = 16 * 1024;
 
     /** The fraction of a full batch that the link is trusted with. */
     private double share = 1;
+    private double bytesInTime = FIRST_BYTES;
+    private long roundTripNanos = Long.MAX_VALUE;
     private long exchangeNanos;
     private long handlerNanos = Long.MAX_VALUE;
     private int usableMessages = MESSAGES_MAX;
@@ -32,14 +38,19 @@ final class Pace {
     }
 
     int bytes() {
-        return (int) (BYTES_MAX * share);
+        return (int) Math.min(BYTES_MAX * share, bytesInTime);
     }
 
     long holdNanos() {
         return Math.min(Math.max(HOLD_EXCHANGES * exchangeNanos, HOLD_NANOS_MIN), HOLD_NANOS_MAX);
     }
 
-    void onExchange(long nanos) {
+    void onExchange(long size, long nanos) {
+        roundTripNanos = Math.min(roundTripNanos, nanos);
+        long target = Math.max(EXCHANGE_NANOS, EXCHANGE_ROUND_TRIPS * roundTripNanos);
+        double inTime = (double) size * target / Math.max(nanos, 1);
+        // A small exchange shows only the round trip.
+        bytesInTime = nanos > target / 2 ? inTime : Math.max(inTime, FIRST_BYTES);
         exchangeNanos = nanos;
         share = Math.min(share * 2, 1);
     }

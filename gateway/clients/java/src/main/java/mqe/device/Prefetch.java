@@ -24,6 +24,7 @@ final class Prefetch {
     /** The first of the messages that the gateway is to take back, or null. */
     private Message returned;
     private boolean isDownloadDue;
+    private long sentAt;
     private long receivedAt;
     private int begun;
 
@@ -38,7 +39,7 @@ final class Prefetch {
 
     /** Returns whether the next request for messages is {@link #fetch}. After any other, a return could be wrong. */
     boolean takesNextTurn() throws IOException, DeviceException {
-        boolean takesTurn = !isDownloadDue && inbox.isIdle() && exchanger.isUsable();
+        boolean takesTurn = !isDownloadDue && inbox.isIdle() && link.hasBatches();
         isDownloadDue = false;
         if (!takesTurn) {
             returned = null;
@@ -48,6 +49,7 @@ final class Prefetch {
 
     /** Settles the last batch, and gets the next one. */
     void fetch() throws IOException, DeviceException {
+        long began = System.nanoTime();
         List<Inbox.Delivery> deliveries = new ArrayList<>();
         for (Response item : exchange(link, exchanger, true)) {
             if ("message".equals(item.header("item"))) {
@@ -57,13 +59,15 @@ final class Prefetch {
         }
         waiting.addAll(deliveries);
         receivedAt = System.nanoTime();
+        // The lifetimes in a long response have run while it was on its way.
+        sentAt = deliveries.size() > 1 ? began : receivedAt;
     }
 
     /** Returns null at the end of the batch, or if its next message may meanwhile have been withdrawn or have expired. */
     Inbox.Delivery next() {
         Inbox.Delivery next = waiting.peek();
-        long heldNanos = System.nanoTime() - receivedAt;
-        if (next == null || link.isClosed() || (begun > 0 && (heldNanos > 2 * exchanger.pace.holdNanos() || expires(next, heldNanos)))) {
+        boolean isStale = begun > 0 && System.nanoTime() - receivedAt > 2 * exchanger.pace.holdNanos();
+        if (next == null || link.isClosed() || isStale || hasExpiredSinceSent(next)) {
             return null;
         }
         begun++;
@@ -141,8 +145,9 @@ final class Prefetch {
         return !confirmations.isEmpty() || returned != null;
     }
 
-    private static boolean expires(Inbox.Delivery delivery, long heldNanos) {
+    private boolean hasExpiredSinceSent(Inbox.Delivery delivery) {
         String seconds = delivery.message.header("Mq-Expiry");
-        return seconds != null && TimeUnit.NANOSECONDS.toSeconds(heldNanos) >= Long.parseLong(seconds);
+        long elapsed = TimeUnit.NANOSECONDS.toSeconds(System.nanoTime() - sentAt);
+        return seconds != null && !delivery.message.isExpired() && elapsed >= Long.parseLong(seconds);
     }
 }

@@ -40,23 +40,19 @@ final class Receiver {
     }
 
     <E extends Exception> void run(Handler<E> handler) throws E, DeviceException, InterruptedException {
-        try {
-            while (!link.isClosed()) {
-                if (Thread.interrupted()) {
-                    throw new InterruptedException();
-                }
-                Inbox.Delivery single = link.retry(this::poll);
-                if (single != null) {
-                    process(single, handler, false);
-                }
-                Inbox.Delivery next = prefetch.next();
-                while (next != null && process(next, handler, true) && !Thread.currentThread().isInterrupted()) {
-                    next = prefetch.next();
-                }
-                prefetch.endBatch();
+        while (!link.isClosed()) {
+            if (Thread.interrupted()) {
+                throw new InterruptedException();
             }
-        } finally {
-            prefetch.settleBeforeExit();
+            Inbox.Delivery single = link.retry(this::poll);
+            if (single != null) {
+                process(single, handler, false);
+            }
+            Inbox.Delivery next = prefetch.next();
+            while (next != null && process(next, handler, true) && !Thread.currentThread().isInterrupted()) {
+                next = prefetch.next();
+            }
+            prefetch.endBatch();
         }
     }
 

@@ -3,6 +3,7 @@ package mqe.device;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
 
 /**
@@ -17,7 +18,6 @@ final class RestoreGuard {
     /** How long an unanswered request may still reach the gateway, for example as a TCP retransmission. */
     private static final long IN_FLIGHT_MILLIS = 5 * 60_000;
     private static final long NOTHING = -1;
-    private static final long NUMBER_MAX = 0xFFFF_FFFFL;
     /** The gateway responds with these before it advances its counter. */
     private static final List<Integer> WITHOUT_EFFECT = Arrays.asList(400, 401, 403, 404, 405, 408, 413, 415, 421);
 
@@ -29,7 +29,7 @@ final class RestoreGuard {
 
     /** A request that reserves a number. */
     interface Reservation {
-        /** Makes the request. {@code expected} is the range of the number, as LOWEST-HIGHEST. */
+        /** Makes the request. {@code expected} is the value for Mq-Checkpoint. */
         Response request(String expected) throws IOException, DeviceException;
     }
 
@@ -72,7 +72,10 @@ final class RestoreGuard {
     }
 
     long checkpoint(Link link) throws IOException, DeviceException {
-        return checkpoint(link, expected -> link.request("POST", "/incarnations", Link.NO_HEADERS, Link.NO_BODY)).number("Mq-Incarnation");
+        Reservation alone = expected -> link.hasBatches()
+                ? link.exchangeBatch("messages=0", Collections.singletonMap("Mq-Checkpoint", expected), Link.NO_BODY, 0)
+                : link.request("POST", "/incarnations", Link.NO_HEADERS, Link.NO_BODY);
+        return checkpoint(link, alone).number("Mq-Incarnation");
     }
 
     /** Reserves a number and compares it with the database. Synchronized, because the numbers must be compared in order. */
@@ -155,10 +158,10 @@ final class RestoreGuard {
 
     private Response reserve(Link link, long request, Reservation reservation) throws IOException, DeviceException {
         long last = Database.number(database.state("last_reserved"));
-        long highest = last == 0 ? NUMBER_MAX : last + database.read(this::countReservations);
+        long highest = last + database.read(this::countReservations);
         Response response;
         try {
-            response = reservation.request((last + 1) + "-" + highest);
+            response = reservation.request(last == 0 ? "new" : (last + 1) + "-" + highest);
         } catch (ConnectException e) {
             database.write(() -> forget(request));
             throw e;

@@ -21,6 +21,8 @@ final class Sender {
     private final Link link;
     private final Exchanger exchanger;
     private final Semaphore wakeUps = new Semaphore(0);
+    /** Whether the first entry must be repeated, which nothing passes. */
+    private boolean hasHeldEntry;
     private long conflictingResult;
 
     /** An entry on its way to the gateway. */
@@ -70,14 +72,15 @@ final class Sender {
     /** Returns false if the outbox is empty. */
     private boolean sendFirst() throws IOException, DeviceException {
         guard.coverStart(link);
-        List<Long> sizes = outbox.pendingSizes(exchanger.putsMax());
-        boolean isBatch = !sizes.isEmpty() && sizes.get(0) <= Pace.BYTES_MAX && exchanger.isUsable();
+        List<Long> sizes = outbox.pendingSizes(hasHeldEntry ? 1 : exchanger.putsMax());
+        boolean isBatch = !sizes.isEmpty() && sizes.get(0) <= Pace.BYTES_MAX && link.hasBatches();
         List<Attempt> attempts = begin(isBatch ? countThatFits(sizes) : 1);
         if (attempts.isEmpty()) {
             return false;
         }
         List<Response> responses = isBatch ? exchange(attempts) : Collections.singletonList(post(attempts.get(0)));
         List<OutboxEntry> sent = new ArrayList<>();
+        hasHeldEntry = true;
         try {
             for (int i = 0; i < attempts.size(); i++) {
                 if (isAccepted(attempts.get(i), responses.get(i))) {
@@ -87,6 +90,7 @@ final class Sender {
         } finally {
             outbox.markSent(sent);
         }
+        hasHeldEntry = false;
         return true;
     }
 

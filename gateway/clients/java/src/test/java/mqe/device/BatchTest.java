@@ -21,6 +21,7 @@ import org.junit.jupiter.api.Test;
 class BatchTest extends Fixture {
     private static final String FETCH = "&bytes=";
     private static final String SEND = "messages=0";
+    private static final String NOTHING = response(204, "");
 
     @BeforeEach
     void offerBatches() {
@@ -32,7 +33,7 @@ class BatchTest extends Fixture {
         gateway.script(FETCH, messages("a", "b"), LOST, messages("c"));
         runUntil(this::record, seen("wait=180", 1));
         assertItems(ledger(), "a", "b", "c");
-        assertItems(items(FETCH), "", "confirm a confirm b", "confirm a confirm b", "confirm c");
+        assertItems(items(FETCH), "confirm a confirm b", "confirm a confirm b", "confirm c");
         assertItems(gateway.requests("/messages"));
     }
 
@@ -50,7 +51,7 @@ class BatchTest extends Fixture {
     @Test
     void waitingHandlerReturnsTheRestFirst() throws Exception {
         gateway.script(FETCH, messages("a", "b"));
-        runUntil((message, transaction) -> transaction.retryAfter(3_600), seen(SEND, 1));
+        runUntil((message, transaction) -> transaction.retryAfter(3_600), () -> !items(SEND).isEmpty());
         assertEquals("return b", items(SEND).get(0));
     }
 
@@ -73,9 +74,9 @@ class BatchTest extends Fixture {
     @Test
     void putsAfterABusyOneAreRepeatedWithTheirNumbers() throws Exception {
         send("1", "2", "3", "4");
-        gateway.script(SEND, outcomes(201), outcomes(422, 503, 503), outcomes(201, 201));
+        gateway.script(SEND, NOTHING, NOTHING, outcomes(201), outcomes(422, 503, 503), outcomes(201), outcomes(201));
         device.flush();
-        assertItems(items(SEND), "put 1", "put 2 put 3 put 4", "put 3 put 4");
+        assertItems(items(SEND), "put 1", "put 2 put 3 put 4", "put 3", "put 4");
         assertItems(bodies(device.refused(9)), "2");
     }
 
@@ -117,6 +118,9 @@ class BatchTest extends Fixture {
         pace.onHandled(1, 1, true);
         pace.onBrokenExchange();
         assertItems(Arrays.asList(pace.messages(), pace.puts()), 25, 16);
+        pace.onExchange(300, TimeUnit.MILLISECONDS.toNanos(100));
+        pace.onExchange(16_000, TimeUnit.SECONDS.toNanos(4));
+        assertEquals(8_000, pace.bytes());
     }
 
     private static String messages(String... uids) {
@@ -132,11 +136,12 @@ class BatchTest extends Fixture {
         return response(200, items + "item: end\n\n", "Content-Type: " + Batch.MEDIA_TYPE, "Accept-Encoding: identity");
     }
 
-    /** Returns the kind and the uid or number of each item, for each request. */
+    /** Returns the kind and the uid or number of each item, for each request that has any. */
     private List<String> items(String part) {
         return gateway.requests(part).stream()
                 .map(request -> request.body.replaceAll("(?s)item: (\\w+)\n.*?(?:mq-uid|Mq-Sequence): (\\w+)\n.*?(?=item: )", "$1 $2 "))
                 .map(text -> text.replace("item: end", "").trim())
+                .filter(text -> !text.isEmpty())
                 .collect(Collectors.toList());
     }
 }
