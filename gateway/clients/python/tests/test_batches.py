@@ -38,10 +38,10 @@ class BatchGateway(FakeGateway):
         if headers["Mq-Checkpoint"] == "new":
             self.counter += 1
         elif headers["Mq-Checkpoint"]:
-            highest = int(headers["Mq-Checkpoint"].split("-")[1])
+            _, skip_to, highest = map(int, headers["Mq-Checkpoint"].split("-"))
             if self.counter >= highest:
                 return response(412, {"Mq-Incarnation": self.counter + 1})
-            self.counter = highest
+            self.counter = max(self.counter + 1, skip_to)
         answer["Mq-Incarnation"] = self.counter
         items = decode(
             Response(200 if body else 204, {"content-encoding": headers["Content-Encoding"]}, body)
@@ -167,6 +167,15 @@ class BatchTest(DeviceTest):
         self.gateway.counter += 1
         self.open()
         self.assertRaises(RestoredDatabaseError, self.device.run, self.answer)
+
+    def test_first_request_that_arrives_late_is_no_restore(self):
+        self.add("ab")
+        self.gateway.overrides["/exchange"] = [LOSE_REQUEST]
+        self.run_until("b")
+        self.gateway.counter += 1
+        self.open()
+        self.send("sale")
+        self.assertTrue(self.device.flush(TIMEOUT))
 
     def test_lost_return_is_repeated_while_the_handler_waits(self):
         self.add("abc")

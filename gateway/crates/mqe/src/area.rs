@@ -71,8 +71,8 @@ pub use sessions::{
 };
 #[doc(hidden)]
 pub use sessions::{
-    DownloadRefusal, Downloadable, MqttSessionView, PutDigest, Repeat, SESSION_ENTRY_TAG, SelectionUpdate,
-    UnmatchedMessages,
+    Checkpoint, DownloadRefusal, Downloadable, MqttSessionView, PutDigest, Repeat, SESSION_ENTRY_TAG,
+    SelectionUpdate, UnmatchedMessages,
 };
 
 use common::Notices;

@@ -40,7 +40,7 @@ pub(crate) enum SessionCommand {
     /// Reserves an incarnation number for a device that chooses its own put sequence numbers.
     Reserve {
         conn: ConnId,
-        expected: Option<std::ops::RangeInclusive<Incarnation>>,
+        expected: Option<mqe::area::Checkpoint>,
         responder: oneshot::Sender<(Incarnation, Position)>,
     },
     /// Selects the incarnation, and so the sequence numbering, for the next put. See
@@ -104,13 +104,8 @@ impl Devices {
                 );
             }
             SessionCommand::Reserve { conn, expected, responder } => {
-                let reserved = match expected {
-                    Some(expected) => {
-                        stores.area.reserve_expected_incarnation(conn, expected, &mut turn.batch)
-                    }
-                    None => stores.area.reserve_incarnation(conn, &mut turn.batch),
-                };
-                if let Some(incarnation) = reserved {
+                if let Some(incarnation) = stores.area.reserve_for_checkpoint(conn, expected, &mut turn.batch)
+                {
                     reply(responder, (incarnation, storage.position(turn)));
                 }
             }

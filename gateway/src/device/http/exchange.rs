@@ -2,7 +2,6 @@
 //! session that the single routes use.
 
 use std::convert::Infallible;
-use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
@@ -14,8 +13,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use hyper::body::Frame;
-use mqe::Incarnation;
-use mqe::area::SessionAction;
+use mqe::area::{Checkpoint, SessionAction};
 use serde::Deserialize;
 
 use super::batch::{self, BatchError, Writer};
@@ -79,7 +77,7 @@ pub(super) async fn exchange(
     if let Some(expected) = checkpoint {
         let reserved = device.reserve(expected.clone()).await?;
         number = Some([("mq-incarnation", reserved.0)]);
-        if expected.is_some_and(|expected| !expected.contains(&reserved)) {
+        if expected.is_some_and(|expected| !expected.expects(reserved)) {
             let text = "the number is outside Mq-Checkpoint, so the device or the gateway was restored; nothing else was done";
             return Ok(
                 (number, accepted, Problem::new(StatusCode::PRECONDITION_FAILED, text)).into_response()
@@ -104,23 +102,23 @@ impl From<BatchError> for Problem {
 }
 
 /// Returns `None` for a device that has no number yet.
-fn parse_checkpoint(value: &HeaderValue) -> Result<Option<RangeInclusive<Incarnation>>, Problem> {
+fn parse_checkpoint(value: &HeaderValue) -> Result<Option<Checkpoint>, Problem> {
     if value == "new" {
         return Ok(None);
     }
-    let range = value.to_str().ok().and_then(|text| {
-        let (lowest, highest) = text.split_once('-')?;
-        let lowest: u32 = lowest.parse().ok()?;
-        let highest: u32 = highest.parse().ok()?;
-        (highest.checked_sub(lowest)? <= CHECKPOINT_SPAN_MAX)
-            .then_some(Incarnation(lowest)..=Incarnation(highest))
-    });
+    let numbers = value.to_str().unwrap_or_default().split('-').map(|number| number.parse::<u32>().ok());
+    let checkpoint = match numbers.collect::<Option<Vec<_>>>().as_deref() {
+        Some(&[lowest, skip_to, highest]) if highest.abs_diff(lowest) <= CHECKPOINT_SPAN_MAX => {
+            Checkpoint::new(lowest, skip_to, highest)
+        }
+        _ => None,
+    };
     let invalid = || {
         format!(
-            "invalid header Mq-Checkpoint: expected `new`, or LOWEST-HIGHEST at most {CHECKPOINT_SPAN_MAX} apart"
+            "invalid header Mq-Checkpoint: expected `new`, or LOWEST-SKIP-HIGHEST at most {CHECKPOINT_SPAN_MAX} apart"
         )
     };
-    range.map(Some).ok_or_else(|| Problem::malformed(invalid()))
+    checkpoint.map(Some).ok_or_else(|| Problem::malformed(invalid()))
 }
 
 /// Adds the next messages to a batch, and returns the permit for their memory.

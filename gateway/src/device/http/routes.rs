@@ -1,6 +1,5 @@
 //! The routes of the HTTP listener for devices, as `device-openapi.json` describes them.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use bytes::Bytes;
 use mq_wire::Reason;
-use mqe::area::{LoginClientInfo, SessionAction};
+use mqe::area::{Checkpoint, LoginClientInfo, SessionAction};
 use mqe::frame::{self, ErrorCode};
 use mqe::{DeviceId, Incarnation, Uid};
 use serde::Deserialize;
@@ -195,10 +194,7 @@ impl Device {
         Ok(())
     }
 
-    pub(super) async fn reserve(
-        &self,
-        expected: Option<RangeInclusive<Incarnation>>,
-    ) -> Result<Incarnation, Refusal> {
+    pub(super) async fn reserve(&self, expected: Option<Checkpoint>) -> Result<Incarnation, Refusal> {
         let Reply::Reserved(incarnation) = self.call(Call::Reserve(expected)).await? else {
             return Err(unavailable());
         };

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mq_wire::Reason;
 use mqe::area::{
-    DisconnectReason, InFlightSlot, LoginClientInfo, Protocol, Repeat, SessionAction, SessionParams,
+    Checkpoint, DisconnectReason, InFlightSlot, LoginClientInfo, Protocol, Repeat, SessionAction,
+    SessionParams,
 };
 use mqe::frame::{self, ErrorCode, Frame, Put, PutOutcome};
 use mqe::{DeviceId, DeviceMessage, DeviceName, Incarnation, RequestId, Sequence, Uid};
@@ -42,7 +42,7 @@ pub(super) enum Call {
     Apply(Vec<SessionAction>),
     Reject(Uid, Reason),
     /// Reserves an incarnation, for a checkpoint within a range.
-    Reserve(Option<RangeInclusive<Incarnation>>),
+    Reserve(Option<Checkpoint>),
     /// Puts messages, at most as many as the credit. If an incarnation is given, the device has chosen the sequence numbers.
     Puts(Vec<Put>, Option<Incarnation>),
 }

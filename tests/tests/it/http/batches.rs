@@ -174,7 +174,7 @@ fn unexpected_checkpoint_does_nothing_else() {
     send(&service, "DEV_1", &["order"]);
     let batch = exchange(&service, "", &[]);
     let body = [confirm(&batch[0]), put("DEV.QUEUE.1", 1, "sale"), END.to_owned()].concat();
-    for (range, status, number) in [("2-2", 412, "3"), ("5-9", 412, "3"), ("4-6", 200, "6")] {
+    for (range, status, number) in [("2-2-2", 412, "3"), ("5-9-9", 412, "3"), ("4-6-6", 200, "6")] {
         assert_eq!(get_next_message(&service).body, "order");
         assert!(drain(&service, "DEV.QUEUE.1").is_empty());
         let response = call(&service, "POST exchange", &[&format!("Mq-Checkpoint: {range}")], &body);
@@ -188,7 +188,7 @@ fn unexpected_checkpoint_does_nothing_else() {
 fn checkpoint_that_arrives_after_a_later_one_has_no_effect() {
     let service = start("");
     for (range, status, number) in
-        [("new", 204, "2"), ("3-5", 204, "5"), ("3-3", 412, "6"), ("6-6", 204, "6")]
+        [("new", 204, "2"), ("3-5-5", 204, "5"), ("3-3-3", 412, "6"), ("6-6-6", 204, "6")]
     {
         let response = call(&service, "POST exchange", &[&format!("Mq-Checkpoint: {range}")], "");
         assert_eq!((response.status, response.header("mq-incarnation")), (status, number));
@@ -196,13 +196,14 @@ fn checkpoint_that_arrives_after_a_later_one_has_no_effect() {
 }
 
 #[test]
-fn device_that_stays_away_loses_only_the_first_message_of_its_batch() {
+fn device_that_stays_away_loses_its_batch_one_message_at_a_time() {
     let mut service = start("[devices]\nin_doubt_seconds_max = 1\n");
-    send(&service, "DEV_1", &["1", "2", "3"]);
-    assert_eq!(exchange(&service, "", &[]).len(), 3);
+    let texts = Vec::from_iter((1..=100).map(|number| number.to_string()));
+    send(&service, "DEV_1", &Vec::from_iter(texts.iter().map(String::as_str)));
+    assert_eq!(exchange(&service, "", &[]).len(), 100);
     kill_and_restart(&mut service);
-    assert_eq!(dead_letters(&service, 1)[0], (Reason::OUTCOME_PENDING, "1".into()));
-    assert_eq!(values(&exchange(&service, "", &[]), "data"), ["2", "3"]);
+    assert_eq!(dead_letters(&service, 2), ["1", "2"].map(|text| (Reason::OUTCOME_PENDING, text.into())));
+    assert_eq!(values(&exchange(&service, "", &[]), "data").last(), Some(&"100"));
 }
 
 #[test]
@@ -255,7 +256,7 @@ fn unusable_batch_has_no_effect() {
         ("Accept: */*", sale.clone().into_bytes(), "400", "cut"),
         ("Accept: */*", too_many.into_bytes(), "413", "64 puts"),
         ("Accept: */*", vec![b'\n'; 300 << 10], "413", "262144"),
-        ("Mq-Checkpoint: 5", (sale + END).into_bytes(), "400", "LOWEST-HIGHEST"),
+        ("Mq-Checkpoint: 5", (sale + END).into_bytes(), "400", "LOWEST-SKIP-HIGHEST"),
         (compressed, gzip(expanding.as_bytes()), "413", "decompression"),
         (compressed, whole[..whole.len() - 1].to_vec(), "400", "gzip"),
         ("Content-Encoding: br", whole, "415", "br"),

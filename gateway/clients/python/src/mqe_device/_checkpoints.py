@@ -14,6 +14,7 @@ from ._store import State, Store
 
 # The gateway responds with these before it advances its counter.
 _WITHOUT_EFFECT = (400, 404, 405, 408, 413, 415, 421)
+_ANY_NUMBER = "new"
 
 _log = logging.getLogger("mqe_device")
 
@@ -31,6 +32,8 @@ class Checkpoints:
         # Whether a checkpoint covers the last handled message, and the last put that one covers.
         self._is_current = False
         self._last_put = 0
+        # The unanswered requests that are known to have had a range, which a later one invalidates.
+        self._ranged_requests = 0
 
     def state(self) -> State:
         state = self._store.state()
@@ -58,22 +61,23 @@ class Checkpoints:
         counter = self.state().counter
         # Connect first, because every recorded request that gets no response weakens the comparison.
         self._link.connect()
-        requests = self._store.begin_reservation(time.time())
+        expected = self._begin(counter)
         try:
-            response = request("new" if counter is None else f"{counter + 1}-{counter + requests}")
+            response = request(expected)
         except DeviceError:
-            self._store.cancel_reservation()
+            self._cancel(expected)
             raise
         except ForeignPage as page:
             if not page.may_have_arrived:
-                self._store.cancel_reservation()
+                self._cancel(expected)
             raise
         text = response.headers.get("mq-incarnation", "")
         number = int(text) if text.isdecimal() else response.field("incarnation")
         if response.status not in (200, 201, 204, 412) or not isinstance(number, int):
             if response.status in _WITHOUT_EFFECT:
-                self._store.cancel_reservation()
+                self._cancel(expected)
             raise response.unavailable()
+        self._ranged_requests = 0
         self._store.finish_reservation(number, time.time())
         if counter is not None and number <= counter:
             _log.warning("the gateway has lost part of this device's history; it may repeat messages")
@@ -81,6 +85,18 @@ class Checkpoints:
         self._is_current = True
         self._last_put = last_put
         return response
+
+    def _begin(self, counter: int | None) -> str:
+        requests = self._store.begin_reservation(time.time())
+        if counter is None or not self._link.has_batches():
+            return _ANY_NUMBER
+        self._ranged_requests = min(self._ranged_requests + 1, requests)
+        return f"{counter + 1}-{counter + self._ranged_requests}-{counter + requests}"
+
+    def _cancel(self, expected: str) -> None:
+        self._store.cancel_reservation()
+        if expected != _ANY_NUMBER:
+            self._ranged_requests -= 1
 
     def _reserve(self, expected: str) -> Response:
         if self._link.has_batches():

@@ -26,8 +26,9 @@ pub use downloads::{DownloadRefusal, Downloadable};
 use hosted::HostedSessions;
 pub(crate) use hosted::ImportedSession;
 pub use hosted::{
-    CORRELATIONS_MAX, Filters, InFlightSlot, MqttSessionView, PacketIdClaim, Protocol, SESSION_ENTRY_TAG,
-    SelectionUpdate, SessionAction, SessionParams, SessionSnapshot, UnmatchedMessages, WillId,
+    CORRELATIONS_MAX, Checkpoint, Filters, InFlightSlot, MqttSessionView, PacketIdClaim, Protocol,
+    SESSION_ENTRY_TAG, SelectionUpdate, SessionAction, SessionParams, SessionSnapshot, UnmatchedMessages,
+    WillId,
 };
 use link::Connections;
 pub(crate) use puts::{CREDIT_MAX, Decision, PutHistory};

@@ -11,8 +11,6 @@
 //! [`Area::put_in_unit_with_entry`] instead. The put history then records the outbox entry, so that a
 //! repeated put also waits for [`Area::on_outbox_entries_completed`].
 
-use std::ops::RangeInclusive;
-
 use bytes::Bytes;
 use mq_wire::Reason;
 use store::{Batch, Commit, Id};
@@ -20,6 +18,7 @@ use store::{Batch, Commit, Id};
 use crate::area::Area;
 use crate::area::common::AreaEffect;
 use crate::area::messages::Counter;
+use crate::area::sessions::Checkpoint;
 use crate::area::sessions::{Decision, PacketIdClaim, PutCheck, PutConflict, PutDigest, Repeat, WillId};
 use crate::frame::{Put, PutOutcome};
 use crate::{ConnId, DeviceName, Incarnation, Now, RequestId, Sequence};
@@ -202,23 +201,15 @@ impl Area {
         Some(reserved)
     }
 
-    /// Reserves the highest number of `expected` if the next one is in that range, so that the device's earlier requests with
-    /// lower ranges have no effect if they still arrive. A next number above the range is returned without being reserved.
+    /// Like [`Self::reserve_incarnation`], unless the number is above the checkpoint's range. With `None`, any is expected.
     #[doc(hidden)]
-    pub fn reserve_expected_incarnation(
+    pub fn reserve_for_checkpoint(
         &mut self,
         conn: ConnId,
-        expected: RangeInclusive<Incarnation>,
+        checkpoint: Option<Checkpoint>,
         batch: &mut Batch,
     ) -> Option<Incarnation> {
-        let number = self.sessions.number_of(conn)?;
-        let next = Incarnation(self.registry.device(number).highest_incarnation.0.checked_add(1)?);
-        if next > *expected.end() {
-            return Some(next);
-        }
-        let reserved = if expected.contains(&next) { *expected.end() } else { next };
-        self.exchange().update_device(number, batch, |device| device.highest_incarnation = reserved);
-        Some(reserved)
+        self.exchange().reserve_for_checkpoint(conn, checkpoint, batch)
     }
 
     /// Selects the incarnation for the next put: a reserved one, or with `None` the caller's own numbering.

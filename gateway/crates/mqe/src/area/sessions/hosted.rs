@@ -10,6 +10,7 @@
 //!
 //! Puts take the native path, with sequence numbers that the caller assigns.
 
+mod checkpoints;
 mod receiver;
 mod selection;
 mod session;
@@ -31,6 +32,7 @@ use crate::area::common::{DeviceNumber, NoticeKind, keys};
 use crate::area::messages::{Outcome, Resumption, Transaction};
 use crate::frame::Put;
 use crate::{ConnId, DeviceId, Incarnation, Sequence, SessionId, Uid};
+pub use checkpoints::Checkpoint;
 pub use selection::{SelectionUpdate, UnmatchedMessages};
 pub(super) use session::Session;
 pub use session::{CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim};

@@ -6,6 +6,7 @@ use bytes::{BufMut, Bytes};
 use store::{Commit, Id};
 
 use super::SessionParams;
+use super::checkpoints::CheckpointHistory;
 use super::subscriptions::subscriptions_in;
 use crate::area::common::{DeviceNumber, Protocol, keys};
 use crate::area::messages::Mailbox;
@@ -129,6 +130,7 @@ pub(crate) struct Session {
     last_packet: u16,
     /// The newest incarnation under which an HTTP device has numbered its own puts.
     pub(crate) http_incarnation: Incarnation,
+    pub(super) checkpoints: CheckpointHistory,
     pub(super) filters: Filters,
     pub(super) slots: Vec<InFlightSlot>,
     pub(super) claims: BTreeMap<u16, PacketIdClaim>,

@@ -309,17 +309,19 @@ impl Exchange<'_> {
     }
 
     /// Restarts the time in doubt of the overdue messages behind the first of an HTTP batch. A device that was switched off would
-    /// otherwise lose all of them, and not just the one that it was handling.
+    /// otherwise lose all of them at once, and not just the one that it was handling.
     pub(crate) fn spare_rest_of_batch(&mut self, number: DeviceNumber, now: Now) {
         let session =
             self.sessions.session(number).filter(|session| session.receiver == Some(Protocol::Http));
-        for slot in session.into_iter().flat_map(|session| session.slots.iter().skip(1)) {
-            let Some(doubt) = self.messages.mailbox(number).doubt(slot.id) else { continue };
+        let mailbox = self.messages.mailbox(number);
+        let slots = session.into_iter().flat_map(|session| &session.slots);
+        for doubt in Vec::from_iter(slots.filter_map(|slot| mailbox.doubt(slot.id)).skip(1).copied()) {
             // An overtaken download is in no batch.
             if doubt.deadline.is_some_and(|at| at <= now.instant)
                 && doubt.entry.length() <= HTTP_DOWNLOAD_BYTES
+                && !doubt.entry.is_expired(now.wall_ms)
             {
-                self.messages.restart_deadline(now, &self.registry[number], slot.id);
+                self.messages.restart_deadline(now, &self.registry[number], doubt.entry.id);
             }
         }
     }

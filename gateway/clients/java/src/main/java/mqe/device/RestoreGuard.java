@@ -26,6 +26,8 @@ final class RestoreGuard {
     // The highest ids in mqe_handled and mqe_outbox at the last checkpoint.
     private volatile long coveredUid = NOTHING;
     private volatile long coveredEntry = NOTHING;
+    /** The unanswered requests that are known to have had a range, which a later one invalidates. */
+    private long rangedRequests;
 
     /** A request that reserves a number. */
     interface Reservation {
@@ -158,26 +160,37 @@ final class RestoreGuard {
 
     private Response reserve(Link link, long request, Reservation reservation) throws IOException, DeviceException {
         long last = Database.number(database.state("last_reserved"));
-        long highest = last + database.read(this::countReservations);
+        long requests = database.read(this::countReservations);
+        long earlierRanged = Math.min(rangedRequests, requests - 1);
+        boolean hasRange = last != 0 && link.hasBatches();
+        rangedRequests = hasRange ? earlierRanged + 1 : earlierRanged;
+        String expected = hasRange ? (last + 1) + "-" + (last + rangedRequests) + "-" + (last + requests) : "new";
         Response response;
         try {
-            response = reservation.request(last == 0 ? "new" : (last + 1) + "-" + highest);
+            response = reservation.request(expected);
         } catch (ConnectException e) {
-            database.write(() -> forget(request));
+            cancel(request, earlierRanged);
             throw e;
         } catch (ForeignResponseException e) {
             if (e.wasIntercepted) {
-                database.write(() -> forget(request));
+                cancel(request, earlierRanged);
             }
             throw e;
         }
         if ((response.status < 300 || response.status == 412) && response.number("Mq-Incarnation") > 0) {
+            rangedRequests = 0;
             return response;
         }
         if (WITHOUT_EFFECT.contains(response.status)) {
-            database.write(() -> forget(request));
+            cancel(request, earlierRanged);
         }
         throw link.unexpected(response);
+    }
+
+    /** Forgets a request that has had no effect. */
+    private void cancel(long request, long earlierRanged) throws StorageException {
+        database.write(() -> forget(request));
+        rangedRequests = earlierRanged;
     }
 
     /** Returns the evidence of a restore, or null if this database's own requests account for the number. */
