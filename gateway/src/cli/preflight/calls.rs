@@ -4,7 +4,7 @@
 //! Test messages go only to the sync queue, under syncpoint. A unit of work is committed only after it has
 //! retrieved every message that it put, so nothing stays behind even if the connection breaks.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use mq_client::{ClientError, GetResult};
@@ -14,6 +14,7 @@ use mq_wire::{
 
 use super::objects::queue_descriptor;
 use super::{Outcome, Preflight};
+use crate::clock;
 use crate::remote::{AsyncPutError, Endpoint, Link, LinkError, Put, SyncDirection, SyncKey, SyncQueue};
 
 pub(super) const BROKEN_ADVICE: &str =
@@ -131,9 +132,9 @@ impl Preflight<'_> {
 async fn round_trip(link: &mut Link) -> Result<Duration, ClientError> {
     let mut shortest = Duration::MAX;
     for _ in 0..ROUND_TRIP_SAMPLES {
-        let began = Instant::now();
+        let began = clock::instant();
         link.connection.back().await?;
-        shortest = shortest.min(began.elapsed());
+        shortest = shortest.min(clock::instant() - began);
     }
     Ok(shortest)
 }
