@@ -75,7 +75,7 @@ pub(super) async fn exchange(
 
     let mut number = None;
     if let Some(expected) = checkpoint {
-        let reserved = device.reserve(expected.clone()).await?;
+        let reserved = device.reserve(expected).await?;
         number = Some([("mq-incarnation", reserved.0)]);
         if expected.is_some_and(|expected| !expected.expects(reserved)) {
             let text = "the number is outside Mq-Checkpoint, so the device or the gateway was restored; nothing else was done";
