@@ -83,11 +83,11 @@ pub(super) async fn submit(
     replies
 }
 
-/// What a device is told about a put or result.
+/// The response to a put or result.
 pub(super) struct Outcome {
     status: Result<StatusCode, Problem>,
     repeat: Option<Repeat>,
-    /// Whether it is neither stored nor refused for good.
+    /// Whether the put has no final outcome yet.
     pub(super) must_be_repeated: bool,
 }
 

@@ -49,7 +49,7 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
         }
 
         if let Some(refusal) = refusal {
-            // A release takes the rest back by itself.
+            // The return is optional, because a release also requeues the rest of the batch.
             settlements.extend(rest.next().filter(|_| chance(50)).as_ref().map(return_from));
             if !settlements.is_empty() {
                 exchange(device, link, "messages=0", std::mem::take(&mut settlements).into_bytes()).await?;

@@ -5,7 +5,7 @@ use store::Batch;
 use crate::area::sessions::Exchange;
 use crate::{ConnId, Incarnation};
 
-/// What a device expects of its next incarnation.
+/// The range in which a device expects its next incarnation.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

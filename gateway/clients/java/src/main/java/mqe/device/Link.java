@@ -179,6 +179,7 @@ final class Link {
         last.address = address;
         last.isAddressProven = isAddressProven;
         last.isGatewayMarked = isGatewayMarked;
+        last.hasBatches = hasBatches;
         return last;
     }
 

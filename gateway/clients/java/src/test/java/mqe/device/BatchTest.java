@@ -60,6 +60,8 @@ class BatchTest extends Fixture {
         gateway.script(FETCH, messages("a", "b"));
         device.run((message, transaction) -> device.close());
         assertItems(items(SEND), "confirm a return b");
+        List<MockGateway.Request> requests = gateway.requests(SEND);
+        assertTrue(requests.get(requests.size() - 1).headers.get("Mq-Checkpoint").matches("\\d+-\\d+-\\d+"));
     }
 
     @Test
